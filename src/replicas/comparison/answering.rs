@@ -1,4 +1,6 @@
-//! A replica's side of a comparison: its offsets, and digests of its records at a pace that nobody notices.
+//! A replica's side of a comparison, in which one broker checks that all replicas of a partition
+//! have the same records. The replica reports its offsets, and digests (checksums) of its records.
+//! In the background it computes them so slowly that clients do not notice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +30,10 @@ impl Comparer {
         }
 
         let removals = view.removals();
-        // Only a command can move the start of a log that is only compacted. This stricter rule
-        // also finds records that were already lost when Kafka or an earlier release opened the
-        // log.
+        // The "explained" start is the offset up to which records were deleted on purpose. A log
+        // that starts later has lost records. If the topic is only compacted, nothing but a command
+        // can move the start. This stricter rule also finds records that were already lost when
+        // Kafka or an earlier release opened the log.
         let explained = if replica.settings().log.only_compacts() {
             removals.ordered_start
         } else {
@@ -64,6 +67,7 @@ impl Comparer {
         let state = replica.with_log(|log| (log.view().clone(), log.truncations()));
         let (view, truncations) = device.unless_stuck(state).await??;
 
+        // A follower learns the high watermark only with its next fetch.
         let deadline = Instant::now() + COMMITTED_WITHIN;
         while view.high_watermark() < scope.committed {
             if Instant::now() >= deadline {
@@ -84,6 +88,7 @@ impl Comparer {
         let mut answer = Answer::Pending;
         while answer == Answer::Pending {
             let began = Instant::now();
+            // The digest moves to the disk's thread for one step, and comes back with the result.
             let stepped;
             (stepped, digest) = device.run(move || (digest.step(), digest)).await?;
             answer = stepped?;

@@ -1,5 +1,9 @@
-//! One comparison of a partition's replicas: asks them for digests until it knows that they are equal, or where they
-//! differ.
+//! One comparison of a partition's replicas, which checks that they have the same records.
+//!
+//! It asks the replicas for digests (checksums) of a *scope*, until it knows that they are equal or
+//! where they differ. A scope is a range of offsets. Compacted replicas rightly differ by offset,
+//! so they are compared by key, and the keys are divided into *shares* if there are too many for
+//! one digest. A difference that has been confirmed is stored as the partition's *finding*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,6 +124,7 @@ impl Comparer {
 }
 
 impl<'a> Comparison<'a> {
+    /// Prepares the comparison of the replicas in sync whose brokers have this feature.
     fn new(
         comparer: &'a Arc<Comparer>,
         replica: &'a Replica,
@@ -154,16 +159,18 @@ impl<'a> Comparison<'a> {
         let mut failures = 0;
         let mut is_done = self.nodes.len() < 2;
         while !is_done {
-            let before = self.found.clone();
+            let found_before = self.found.clone();
             let stepped = self.step().await;
 
-            // The rest may take hours, or be given up, so a difference is kept at once.
+            // The rest may take hours, or be given up, so a new difference is stored at once.
             if let Some(difference) = self.found.clone()
-                && self.found != before
+                && self.found != found_before
             {
-                // Damage makes its replica leave the in-sync set.
+                // A change of the partition may explain the difference, which then does not count.
+                // Damage does count: it causes such a change, as its replica leaves the in-sync
+                // set.
                 if self.has_changed() && difference.kind != Kind::Damage {
-                    return before.map(Answer::Different);
+                    return found_before.map(Answer::Different);
                 }
                 tracing::error!(partition = %self.replica.name, %difference, "the replicas differ: see docs/recovery.md");
                 self.comparer
@@ -219,24 +226,9 @@ impl<'a> Comparison<'a> {
         scope.keys = scope.keys.map(|keys| Keys { shares, share, ..keys });
 
         match self.judge(scope, common.from).await? {
-            Outcome::Unequal(rough) => {
-                let first = self
-                    .narrow(scope, common.from, rough.first, |difference| difference.first)
-                    .await;
-                let last =
-                    self.narrow(scope, common.from, rough.last, |difference| difference.last).await;
-                let is_confirmed = first.or(last).is_some()
-                    || matches!(self.judge(scope, common.from).await?, Outcome::Unequal(_));
-                if !is_confirmed {
-                    return Err(CHANGED.into());
-                }
-                let first = first.unwrap_or(rough.first);
-                let last = last.unwrap_or(rough.last);
-                let found = self.found.get_or_insert(Difference { first, last, ..rough });
-                found.first = found.first.min(first);
-                found.last = found.last.max(last);
-            }
+            Outcome::Unequal(rough) => self.locate_difference(scope, common.from, rough).await?,
             Outcome::Faulty(found) => {
+                // Ask again: a fault counts only if it is seen twice.
                 if self.judge(scope, common.from).await? != Outcome::Faulty(found.clone()) {
                     return Err(CHANGED.into());
                 }
@@ -244,6 +236,7 @@ impl<'a> Comparison<'a> {
                 return Ok(true);
             }
             Outcome::TooManyKeys if shares < SHARES_MAX => {
+                // Begin again with smaller shares of the keys.
                 self.shares = shares * 4;
                 self.shares_done = 0;
                 return Ok(false);
@@ -251,6 +244,7 @@ impl<'a> Comparison<'a> {
             Outcome::TooManyKeys => {
                 return Err("it has too many keys that are not compacted".into());
             }
+            // `judge` has turned an unknown outcome into an error.
             Outcome::Equal | Outcome::Unknown(_) => {}
         }
 
@@ -260,6 +254,31 @@ impl<'a> Comparison<'a> {
             return Ok(share + 1 == shares);
         }
         Ok(self.next >= end.min(common.to))
+    }
+
+    /// Finds the exact offsets of the `rough` difference that the digests of `scope` have shown,
+    /// and adds them to `self.found`. `start` is where the replicas' common offsets begin. Fails if
+    /// the difference does not show a second time.
+    async fn locate_difference(
+        &mut self,
+        scope: Scope,
+        start: Offset,
+        rough: Difference,
+    ) -> Result<(), String> {
+        let first = self.narrow(scope, start, rough.first, |difference| difference.first).await;
+        let last = self.narrow(scope, start, rough.last, |difference| difference.last).await;
+        let is_confirmed = first.or(last).is_some()
+            || matches!(self.judge(scope, start).await?, Outcome::Unequal(_));
+        if !is_confirmed {
+            return Err(CHANGED.into());
+        }
+
+        let first = first.unwrap_or(rough.first);
+        let last = last.unwrap_or(rough.last);
+        let found = self.found.get_or_insert(Difference { first, last, ..rough });
+        found.first = found.first.min(first);
+        found.last = found.last.max(last);
+        Ok(())
     }
 
     /// Finds the first or the last offset that differs, as `side` chooses, by asking for digests of

@@ -1,4 +1,8 @@
-//! Decides which digests the replicas are asked for, and what their answers mean. Pure.
+//! The decisions in a comparison, which checks that the replicas of a partition have the same
+//! records: which digests they are asked for, and what their answers mean. Pure.
+//!
+//! A [`Scope`] is a range of offsets, divided into [`PARTS`] parts. A digest has one checksum for
+//! each part.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +74,9 @@ pub(super) enum Outcome {
 }
 
 /// Compares the brokers' answers for `scope`. `start` is the first offset that all replicas have.
+///
+/// A damaged batch or a missing transaction marker is reported first. Otherwise the digests are
+/// compared, and a difference between two of them counts even if a third broker has sent none.
 pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) -> Outcome {
     let mut nodes_by_digest: BTreeMap<&[u64], Vec<NodeId>> = BTreeMap::new();
     // Why one of the answers cannot be compared.
@@ -80,6 +87,7 @@ pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) 
                 nodes_by_digest.entry(sums).or_default().push(*node)
             }
             Answer::Damaged(offset) => return blame(answers, answer, Kind::Damage, *offset),
+            // A transaction is open on this replica that has ended on another: a marker is missing.
             // A replica whose log starts after the first records of a transaction does not know
             // that the transaction is open. So only one that began in the common offsets shows a
             // fault.
@@ -96,20 +104,29 @@ pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) 
     }
 
     // A digest has a checksum for each part of the scope. Find the parts that differ.
-    let differs = |part: &usize| {
-        let digests = || nodes_by_digest.keys();
-        digests().zip(digests().skip(1)).any(|(a, b)| a[*part] != b[*part])
-    };
-    let (Some(first), Some(last)) = ((0..PARTS).find(differs), (0..PARTS).rfind(differs)) else {
+    let differing_parts = (0..PARTS).filter(|part| {
+        let mut neighbours = nodes_by_digest.keys().zip(nodes_by_digest.keys().skip(1));
+        neighbours.any(|(a, b)| a[*part] != b[*part])
+    });
+    let (Some(first), Some(last)) = (differing_parts.clone().min(), differing_parts.max()) else {
         return why_unknown.map_or(Outcome::Equal, Outcome::Unknown);
     };
 
-    let part_start =
-        |part: usize| scope.from.saturating_add(scope.part_len().saturating_mul(part as Offset));
+    // Each group is the brokers that agree with each other. The minority comes first.
     let mut groups = Vec::from_iter(nodes_by_digest.into_values());
     groups.sort_by_key(|group| (group.len(), group.first().copied()));
-    let last = part_start(last + 1).min(scope.to) - 1;
-    Outcome::Unequal(Difference { kind: Kind::Records, first: part_start(first), last, groups })
+    let last = part_start(scope, last + 1).min(scope.to) - 1;
+    Outcome::Unequal(Difference {
+        kind: Kind::Records,
+        first: part_start(scope, first),
+        last,
+        groups,
+    })
+}
+
+/// The first offset of the part of `scope` with this index.
+fn part_start(scope: &Scope, part: usize) -> Offset {
+    scope.from.saturating_add(scope.part_len().saturating_mul(part as Offset))
 }
 
 /// Reports a fault at `offset`. The nodes that gave `faulty_answer` form the first group, and the

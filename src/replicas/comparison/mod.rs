@@ -120,6 +120,8 @@ impl Comparer {
             return Some(job.answer.clone());
         }
 
+        // A tool asks for the verdict of a whole comparison, and a broker for one step of it. They
+        // have separate limits, since each verdict needs further jobs for its steps.
         let is_from_tool = |question: &Question| question.subject == Subject::Verdict;
         let similar_jobs =
             jobs.keys().filter(|other| is_from_tool(other) == is_from_tool(&question)).count();

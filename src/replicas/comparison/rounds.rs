@@ -1,4 +1,6 @@
-//! The comparison in the background: a broker goes through the partitions that it leads, one after the other.
+//! The comparison in the background, which checks that replicas have the same records. In each
+//! round a broker goes through the partitions that it leads, one after the other. A *finding* is a
+//! difference that was found, and is stored until a later comparison clears it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,25 +30,14 @@ impl Comparer {
         loop {
             sleep(CHECK_INTERVAL).await;
             self.recheck_findings().await;
-            if self
+            let is_round_due = self
                 .interval()
-                .is_none_or(|interval| last_round_end.elapsed() < interval.min(wait_max))
-            {
+                .is_some_and(|interval| last_round_end.elapsed() >= interval.min(wait_max));
+            if !is_round_due {
                 continue;
             }
 
-            let mut led = self.table.filtered(|replica| replica.leads() && !replica.is_alone());
-            led.sort_unstable_by_key(|replica| replica.id);
-            // Begin at a random partition, so that a node that restarts more often than a round
-            // takes still gets to all of them.
-            let first =
-                usize::from(u16::from_be_bytes([entropy()[0], entropy()[1]])) % led.len().max(1);
-            // Keep only the ids, or a deleted replica would hold its files open for the whole
-            // round.
-            let mut led = Vec::from_iter(led.into_iter().map(|replica| replica.id));
-            led.rotate_left(first);
-
-            for id in led {
+            for id in self.partitions_for_round() {
                 sleep(PAUSE).await;
                 if let Some(replica) = self.table.get(&id)
                     && self.interval().is_some()
@@ -62,8 +53,25 @@ impl Comparer {
                 self.recheck_findings().await;
             }
             last_round_end = Instant::now();
+            // Only the first round may begin before the interval has passed.
             wait_max = Duration::MAX;
         }
+    }
+
+    /// Lists the partitions that this broker leads and that have other replicas, in the order in
+    /// which a round compares them.
+    fn partitions_for_round(&self) -> Vec<TopicIdPartition> {
+        let mut led = self.table.filtered(|replica| replica.leads() && !replica.is_alone());
+        led.sort_unstable_by_key(|replica| replica.id);
+
+        // Begin at a random partition, so that a node that restarts more often than a round takes
+        // still gets to all of them.
+        let random = u16::from_be_bytes([entropy()[0], entropy()[1]]);
+        let first = usize::from(random) % led.len().max(1);
+        // Keep only the ids, or a deleted replica would hold its files open for the whole round.
+        let mut ids = Vec::from_iter(led.into_iter().map(|replica| replica.id));
+        ids.rotate_left(first);
+        ids
     }
 
     /// Waits until the rounds are switched off, or the replica has left this broker: one comparison may take hours.
@@ -86,7 +94,8 @@ impl Comparer {
         let findings = self.findings.lock().clone();
         for (id, (_, compared_epoch)) in findings {
             let Some(current) = self.registration(id) else {
-                // Before the broker has replicas, its metadata may not be loaded yet.
+                // The partition was deleted, unless this broker has no replicas at all: then its
+                // metadata may just not be loaded yet.
                 if !self.table.all().is_empty() {
                     self.set_finding(id, None).await;
                 }
@@ -102,7 +111,8 @@ impl Comparer {
                 self.compare(&replica, false).await;
                 continue;
             }
-            // The replica has left this broker, so the leader takes the finding over.
+            // The replica has left this broker, so ask the leader to compare. If it finds a
+            // difference, it stores the finding itself, and this broker can drop its own.
             let question = Question {
                 topic_id: id.topic_id,
                 partition: id.partition,

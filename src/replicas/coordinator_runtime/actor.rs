@@ -291,7 +291,8 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Has the machine decide a request, and carries the decision out.
+    /// Has the state machine decide a request, and carries the decision out. The reply is sent
+    /// later, under a ticket that the machine names in this or in a later decision.
     fn decide(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
         // Catch up with the metadata first: the sender may act on a deletion whose `ImageChanged`
         // is still in the mailbox.
@@ -307,8 +308,11 @@ impl<M: Machine> Shard<M> {
         self.waiting.insert(ticket, ask.reply);
         let now = self.spec.now();
         let ShardPhase::Ready(machine) = &mut self.phase else { return };
+        // A test can make the shard pause or panic here.
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("decide", &self.spec.replica.id.topic_id.to_string());
+
+        // A survey only reports on the shard, so its reply need not wait for any commit.
         let is_survey = M::surveys(&ask.request);
         let decision = machine.decide(ticket, ask.request, now);
         if is_survey {
@@ -338,6 +342,7 @@ impl<M: Machine> Shard<M> {
             self.timers.set(timer, deadline.map(|deadline| deadline.saturating_sub(ahead_ms)));
         }
         if let Some(offset) = redundant_before {
+            // Later records supersede those before `offset`. Delete them once these are committed.
             self.hold(Deferred::Prune(offset));
         }
 
@@ -347,6 +352,7 @@ impl<M: Machine> Shard<M> {
             self.set_alarm(ctx);
             return self.append_in_transaction(records, replies, transaction, ctx);
         }
+        // If the append fails, so does the shard, and the replies are dropped with it.
         if !records.is_empty() && !self.append(&records, ctx) {
             return;
         }

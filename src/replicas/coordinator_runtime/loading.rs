@@ -1,4 +1,6 @@
-//! Loads a shard: replays its partition into a new machine. Never writes.
+//! Loads a coordinator shard, which is the state of a group, transaction or share coordinator for
+//! one partition of its internal topic: replays that partition into a new state machine. Never
+//! writes.
 //!
 //! It reads up to the log's end, not to the high watermark. A new leader keeps records that were not committed before,
 //! and nothing else writes to the partition when a shard begins. The load is complete when all of these records are
@@ -41,13 +43,14 @@ impl<M: Machine> Shard<M> {
     /// actors of the thread can work meanwhile.
     ///
     /// `first` is the request that has caused the load, if any. `since` is the last metadata that
-    /// the shard saw before it went idle.
+    /// the shard saw before it went idle, so that the machine can catch up with what has changed.
     pub(super) fn load(
         &mut self,
         first: Option<Work<M>>,
         since: Arc<Image>,
         ctx: &mut Context<Self>,
     ) {
+        // Requests wait for the load only for a short time. Then they are told to retry.
         let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
         self.phase = ShardPhase::Loading { waiting: Vec::from_iter(first), limit: Some(limit) };
         // After a failed load the shard stays counted as failed in the metrics until a load succeeds.
@@ -97,8 +100,9 @@ impl<M: Machine> Shard<M> {
         Some(waiting)
     }
 
-    /// Starts to serve with a `machine` that has replayed the log up to `end`. `since` is as for
-    /// [`Shard::load`], and `seen` is the metadata that the machine was created with.
+    /// Starts to serve with a `machine` that has replayed the log up to `end`, and runs the
+    /// requests that have waited. `since` is the last metadata that the shard saw before it went
+    /// idle, and `seen` is the metadata that the machine was created with.
     fn on_loaded(
         &mut self,
         mut machine: M,
@@ -168,6 +172,7 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
         tokio::task::yield_now().await;
     }
 
+    // A reply must not rely on a record that the next leader may lack, so wait for the commit.
     let view = replica.view().await?;
     let mut backoff = COMMIT_CHECK;
     while view.high_watermark() < next.min(end) {
@@ -191,11 +196,13 @@ fn apply<M: Machine>(batch: &Batch<'_>, machine: &mut M) -> Result<(), RecordsEr
     for record in batch.payload(UNPACKED_BYTES_MAX)?.records() {
         let record = record?;
         if header.is_control() {
-            match ControlType::parse(record.key)? {
-                ControlType::Commit => machine.end_transaction(header.producer_id, true),
-                ControlType::Abort => machine.end_transaction(header.producer_id, false),
-                _ => {}
-            }
+            let is_committed = match ControlType::parse(record.key)? {
+                ControlType::Commit => true,
+                ControlType::Abort => false,
+                // Other control records are no transaction markers.
+                _ => continue,
+            };
+            machine.end_transaction(header.producer_id, is_committed);
             continue;
         }
 

@@ -109,10 +109,12 @@ impl<M: Machine> ShardManager<M> {
         let topic = image.topics.by_name(self.spec.topic);
         #[cfg(debug_assertions)]
         if let Some(topic) = topic {
+            // A test can make the manager pause or panic here.
             vltava_runtime::faults::pass("shards", &topic.id.to_string());
         }
 
-        let mut gone: Vec<PartitionId> = self.led.keys().copied().collect();
+        // Every running shard must stop, unless the loop finds that it is still the right one.
+        let mut to_stop: Vec<PartitionId> = self.led.keys().copied().collect();
         let led = match topic {
             Some(topic) if self.is_registered(image) => self.led_replicas(topic),
             _ => Vec::new(),
@@ -121,14 +123,14 @@ impl<M: Machine> ShardManager<M> {
             let partition = replica.name.partition;
             match self.led.get(&partition) {
                 Some(running) if running.serves(&replica, leader_epoch) => {
-                    gone.retain(|gone| *gone != partition);
+                    to_stop.retain(|other| *other != partition);
                 }
                 None if !self.leaving.contains(&partition) => self.add(&replica, leader_epoch, ctx),
-                // The old shard of this partition has to stop first.
+                // The old shard of this partition has to stop first. `on_stopped` then looks again.
                 _ => {}
             }
         }
-        for partition in gone {
+        for partition in to_stop {
             self.remove(partition, ctx);
         }
 

@@ -42,7 +42,8 @@ impl Peers {
         self.ask_up_to(node, request, i16::MAX).await
     }
 
-    /// As [`Peers::ask`], with at most the version `version_max` of the request.
+    /// Sends a request to the broker `node`, in a version of at most `version_max`. Waits for the
+    /// response as long as the metadata lists the broker as alive.
     async fn ask_up_to<R: Request>(
         &self,
         node: NodeId,
@@ -57,6 +58,7 @@ impl Peers {
         let response = loop {
             match tokio::time::timeout(ALIVE_CHECK, &mut response).await {
                 Ok(response) => break response,
+                // The broker is slow but alive: go on waiting for the same response.
                 Err(_) if self.address(node).is_some() => {}
                 // A hung broker must not block work that its successors can do. And the request must not reach it
                 // later, when it may lead again: a marker could end the producer's next transaction.

@@ -114,7 +114,9 @@ async fn until_written(
 }
 
 impl<M: Machine> Shard<M> {
-    /// Sends transactional records to the partition. Once it accepts them, they are applied and the replies are sent.
+    /// Sends transactional records, such as the offsets of a TxnOffsetCommit, to the partition. If
+    /// it accepts them, they are applied to the machine, and the replies are sent after their
+    /// commit. If it refuses them, the replies get that error.
     pub(super) fn append_in_transaction(
         &mut self,
         records: Vec<StoredRecord>,
@@ -188,6 +190,7 @@ impl<M: Machine> Shard<M> {
             return self.fail(ctx, "the partition does not accept appends");
         }
 
+        // `ctx.wait` blocks the mailbox, and the flag holds back the backlog and the timers.
         self.awaits_append = true;
         let writing = wrap_future::<_, Self>(until_written(written_receiver, answer));
         ctx.wait(writing.map(|(written, answer), shard, ctx| {
@@ -197,16 +200,17 @@ impl<M: Machine> Shard<M> {
                     if base_offset == shard.next_offset =>
                 {
                     shard.next_offset = last_offset + 1;
-                    let held = on_outcome(shard, Ok(base_offset));
-                    shard.hold(held);
+                    let replies = on_outcome(shard, Ok(base_offset));
+                    shard.hold(replies);
                     if let Some(answer) = answer {
                         shard.await_commit(base_offset, last_offset + 1, answer, ctx);
                     }
                 }
                 Ok(Err(error)) if is_refusal(error.code) => {
-                    let held = on_outcome(shard, Err(error.code));
-                    shard.release(held);
+                    let replies = on_outcome(shard, Err(error.code));
+                    shard.release(replies);
                 }
+                // The records are not where the machine expects them, or their fate is unknown.
                 failed => return shard.append_failed(&failed, ctx),
             }
 

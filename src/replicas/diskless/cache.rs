@@ -1,4 +1,5 @@
-//! Whole shared objects in memory, and the downloads that bring them. The oldest entry leaves first. Time is passed in.
+//! A cache of whole objects from the object store, in which diskless topics keep their records, and
+//! the downloads that fill it. The oldest entry leaves first. Time is passed in.
 //!
 //! A downloaded object stays for a minimum time, even under memory pressure. Otherwise many readers
 //! could evict each other's objects before any has taken its records. An object that a reader needs
@@ -92,6 +93,7 @@ impl Cache {
         }
         if !self.reserve(size + ENTRY_COST, now) {
             if is_needed {
+                // No other download may take the room that becomes free, until this object fits.
                 self.priority = Some((object, now + PRIORITY_LASTS));
             }
             return Lookup::Later;

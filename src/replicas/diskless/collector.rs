@@ -1,4 +1,6 @@
-//! Collects the batches of all partitions into objects, uploads these concurrently, and appends the references.
+//! The write path of diskless topics, whose records are in an object store. Collects the batches of
+//! all partitions into objects, and uploads these concurrently. Each partition's log then gets a
+//! *reference*: a small batch that says where in the object the real batch is.
 //!
 //! ```text
 //! open ── time or size ──▶ uploading ──▶ waits for the earlier objects ──▶ landing ──▶ settled
@@ -141,7 +143,9 @@ impl Diskless {
 
         let cost = batch.records().len() + BATCH_COST;
         let mut state = self.collected.lock();
+        // An empty buffer takes any batch, or one that is larger than the buffer could never pass.
         if state.cost > 0 && state.cost + cost > self.limits.buffer_bytes {
+            // The producer's later batches must not overtake this one.
             state.gaps.lose(batch.partition(), &header, Instant::now());
             count(&self.counts.refused, 1);
             return Err(ErrorCode::RequestTimedOut);
@@ -154,9 +158,9 @@ impl Diskless {
         // Upload the object once it is full. Its first batch starts the timer that closes it
         // earlier.
         if state.open.cost >= self.limits.object_bytes {
-            let (number, load) = state.close();
+            let (number, contents) = state.close();
             drop(state);
-            self.storage.spawn(self.clone().upload(number, load));
+            self.storage.spawn(self.clone().upload(number, contents));
         } else if state.open.batches.len() == 1 {
             let number = state.number;
             drop(state);
@@ -215,13 +219,15 @@ impl Diskless {
             count(&self.counts.upload_errors, 1);
         }
 
+        // A deliberate bug, which the simulator must find: a failed upload counts as stored.
         let is_stored = failure.is_none() || faults::is_planted("reference-without-object");
         let mut state = self.collected.lock();
-        let noted = failure.clone().map(|why| (Instant::now(), why));
-        let was_failing = std::mem::replace(&mut state.failure, noted).is_some();
+        let noted_failure = failure.clone().map(|why| (Instant::now(), why));
+        let was_failing = std::mem::replace(&mut state.failure, noted_failure).is_some();
         state.end(number, contents, is_stored);
         drop(state);
 
+        // Only the first of consecutive failures is logged.
         if let Some(why) = failure
             && !was_failing
         {

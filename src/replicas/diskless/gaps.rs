@@ -1,4 +1,6 @@
-//! The producers that have lost a batch to a failed upload or a full buffer. Time is passed in.
+//! Tracks the producers of diskless topics that have lost a batch before it reached its log, to a
+//! failed upload or a full buffer. That leaves a *gap* in their sequence numbers. Time is passed
+//! in.
 //!
 //! Their later batches fail with the same retriable error, until the lost one is retried. The log would answer them
 //! with a sequence error, which some producers take as fatal.
@@ -37,25 +39,26 @@ const fn is_after(sequence: i32, other: i32) -> bool {
 }
 
 impl Gaps {
-    /// Records that a batch has not reached its log.
+    /// Records that a batch has not reached its log, so that its producer's later batches are held
+    /// off. A batch without a producer id has no sequence number, and needs no entry.
     pub(super) fn lose(&mut self, partition: LedPartition, header: &BatchHeader, now: Instant) {
         if !header.has_producer_id() {
             return;
         }
         let key = (partition, header.producer_id, header.producer_epoch);
         let sequence = header.base_sequence;
-        if let Some((first, since, _)) = self.lost.get_mut(&key) {
+        if let Some((first_lost, since, _)) = self.lost.get_mut(&key) {
             // Keep the earliest lost sequence number, unless that gap has expired.
-            if !is_after(sequence, *first) || now >= *since + GAP_MAX {
-                *first = sequence;
+            if !is_after(sequence, *first_lost) || now >= *since + GAP_MAX {
+                *first_lost = sequence;
                 *since = now;
             }
             return;
         }
 
-        let place = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.lost.insert(key, (sequence, now, place));
-        self.order.insert(place, key);
+        let insertion_number = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.lost.insert(key, (sequence, now, insertion_number));
+        self.order.insert(insertion_number, key);
         if self.order.len() > GAPS_MAX
             && let Some((_, oldest)) = self.order.pop_first()
         {

@@ -83,23 +83,34 @@ fn count(counter: &AtomicU64, more: usize) {
     counter.fetch_add(more as u64, Ordering::Relaxed);
 }
 
+/// The current value of a counter, for a metric.
+fn metric_value(counter: &AtomicU64) -> f64 {
+    counter.load(Ordering::Relaxed) as f64
+}
+
+impl Limits {
+    fn from_config(config: &Config) -> Self {
+        Self {
+            linger: Duration::from_millis(config.diskless_linger_ms().unsigned_abs().into()),
+            object_bytes: config.diskless_object_bytes().unsigned_abs() as usize,
+            buffer_bytes: config.diskless_buffer_bytes().unsigned_abs() as usize,
+            upload: Duration::from_millis(
+                config.diskless_upload_timeout_ms().unsigned_abs().into(),
+            ),
+        }
+    }
+}
+
 impl Diskless {
     /// Creates the state for one run of the broker. It sends no request.
     pub(crate) fn new(storage: Archive, cluster_id: &str, config: &Config) -> Arc<Self> {
-        let bytes = |number: i32| number.unsigned_abs() as usize;
-        let time = |ms: i32| Duration::from_millis(ms.unsigned_abs().into());
         let cache_bytes = usize::try_from(config.diskless_cache_bytes()).unwrap_or(usize::MAX);
         Arc::new(Self {
             storage,
             cluster_id: cluster_id.to_owned(),
             node: config.node_id(),
             run: Uuid::random(),
-            limits: Limits {
-                linger: time(config.diskless_linger_ms()),
-                object_bytes: bytes(config.diskless_object_bytes()),
-                buffer_bytes: bytes(config.diskless_buffer_bytes()),
-                upload: time(config.diskless_upload_timeout_ms()),
-            },
+            limits: Limits::from_config(config),
             collected: Mutex::default(),
             cache: Mutex::new(cache::Cache::new(cache_bytes)),
             downloaded: watch::channel(()).0,
@@ -186,8 +197,7 @@ impl Diskless {
             ),
         ];
 
-        let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
-        let seconds = value(&counts.upload_ms) / 1_000.0;
+        let seconds = metric_value(&counts.upload_ms) / 1_000.0;
         let cached = self.cache.lock().bytes();
         let others = [
             Family::counter(
@@ -208,12 +218,12 @@ impl Diskless {
             Family::gauge(
                 "vltava_diskless_unknown_objects",
                 "Shared objects that stay because this cluster has not recorded them.",
-                value(&counts.unknown),
+                metric_value(&counts.unknown),
             ),
         ];
 
-        let counters =
-            counters.map(|(name, help, counter)| Family::counter(name, help, value(counter)));
+        let counters = counters
+            .map(|(name, help, counter)| Family::counter(name, help, metric_value(counter)));
         counters.into_iter().chain(others).collect()
     }
 }

@@ -1,4 +1,6 @@
-//! Turns the references among stored batches into real batches. Other batches, such as markers, stay as they are.
+//! The read path of diskless topics. Their logs have *references*: small batches that say where the
+//! real batch is in an object store. This file turns the references among stored batches into real
+//! batches. Other batches, such as markers, stay as they are.
 //!
 //! Consumers never wait here: they get the batches whose objects are cached, and whole objects are downloaded for their
 //! next attempt. All other readers fetch just their byte ranges, and leave the cache to the consumers.
@@ -108,6 +110,8 @@ impl Diskless {
             });
             match added {
                 Ok(true) => {}
+                // The reader first gets the batches before the error, and meets it on its next
+                // read.
                 Err(error) if resolved.batches.is_empty() && awaited.is_empty() => {
                     return Err(error);
                 }
@@ -146,9 +150,11 @@ impl Diskless {
         let is_needed = out.is_empty() && awaited.is_empty();
         let lookup = self.cache.lock().look_up(object, size as usize, is_needed, Instant::now());
         match lookup {
+            // Batches are returned in order, so this one must wait for the earlier ones.
             Lookup::Here(_) if !awaited.is_empty() => {}
             Lookup::Here(bytes) => {
                 let real = from_position(&bytes, reference.position.into());
+                // `restore` appends the real batch to `out`, unless its checksum is wrong.
                 if !reference.restore(batch.header(), real, out) {
                     let error = not_the_batch(&reference);
                     tracing::error!(%error, "a shared object is damaged");
@@ -220,7 +226,8 @@ impl Diskless {
         Ok(out)
     }
 
-    /// Like `resolve`, for adjacent batches in one object, or for one batch that is not a reference.
+    /// Returns the real batches for `run`, which is either references to adjacent batches in one
+    /// object, or a single batch that is no reference. Reads the store at most once.
     async fn resolve_run(&self, run: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
         let (first, last) = match (run.first(), run.last()) {
             (Some((_, Some(first))), Some((_, Some(last)))) => (*first, *last),
@@ -230,6 +237,7 @@ impl Diskless {
 
         let range = first.place().start..last.place().end;
         let cached = self.cache.lock().peek(first.object);
+        // `start` is the position in the object at which `bytes` begin.
         let (bytes, start) = match cached {
             Some(whole) => (whole, 0),
             None => (self.read_range(first.object, range.clone()).await?, range.start),
@@ -246,8 +254,8 @@ impl Diskless {
         Ok(out)
     }
 
-    /// The real batches of the local log from the one with `from` on, below `up_to`: at least one, otherwise at most
-    /// `max_bytes`. Waits for the store.
+    /// Reads the local log from the batch that has the offset `from`, below `up_to`, and returns
+    /// the real batches: at least one, otherwise at most `max_bytes`. Waits for the store.
     pub async fn read_real(
         &self,
         view: &Arc<PartitionView>,
@@ -256,10 +264,14 @@ impl Diskless {
     ) -> Result<Bytes, Error> {
         let view = view.clone();
         let reading = spawn_blocking(move || -> Result<Vec<u8>, Error> {
-            Ok(view.read(from, max_bytes.min(STORED_BYTES_MAX), true, up_to)?.to_vec()?)
+            let at_least_one_batch = true;
+            let stored =
+                view.read(from, max_bytes.min(STORED_BYTES_MAX), at_least_one_batch, up_to)?;
+            Ok(stored.to_vec()?)
         });
         let stored = reading.await.map_err(|_| Error::from(ErrorCode::UnknownServerError))??;
 
+        // References are far smaller than their batches, so apply the limit to the real sizes.
         let mut batches = Vec::new();
         let mut bytes = 0;
         for next in parse(&stored) {
@@ -292,7 +304,8 @@ impl Diskless {
             ErrorCode::KafkaStorageError
         };
 
-        // More than one batch is read only if the matching records of the first batch precede the log start.
+        // Read only one batch at first, which nearly always has the record. More are needed only if
+        // its matching records precede the log start.
         let mut from = candidate.offset.max(view.log_start_offset());
         let end = view.log_end_offset();
         let mut max_bytes = 1;

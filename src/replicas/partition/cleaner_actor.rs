@@ -96,7 +96,9 @@ impl Cleaner {
         }
     }
 
-    /// Examines all logs, unless that is under way or all threads are busy.
+    /// Searches all logs in the background for those that need compaction, and then starts to
+    /// compact them. Does nothing if a search is under way, and tries later if all cleaner threads
+    /// are busy.
     fn scan(&mut self, ctx: &mut Context<Self>) {
         let config = self.spec.config.load();
         if let Some(timer) = self.timer.take() {
@@ -210,14 +212,14 @@ impl CompactionScan {
         let now = self.spec.clock.now();
         let mut open = Vec::new();
         for replica in self.spec.table.all() {
+            // A log is not free while it is being compacted, or for a while after a failure.
             let is_free = self.spec.state.registry.lock().is_free(&replica.id, now);
-            if replica.settings().config.compact
+            let may_be_compacted = replica.settings().config.compact
                 && !replica.is_offline()
                 && !replica.device().is_stuck()
                 && self.spec.table.moving(&replica.id).is_none()
-                && is_free
-                && self.open_if_dirty(&replica).await
-            {
+                && is_free;
+            if may_be_compacted && self.open_if_dirty(&replica).await {
                 open.push(replica);
             }
         }
@@ -273,6 +275,7 @@ fn find_candidates(
         match candidate(&view, &settings, checkpoint, now) {
             Ok(candidate) => {
                 if candidate.reset {
+                    // The cleaner's checkpoint for this log is invalid, so replace it.
                     let from = candidate.first_dirty;
                     spec.logs.note_cleaned(replica.log_dir(), &replica.name, from);
                 }

@@ -20,7 +20,7 @@ use vltava_log::cleaner::{
 use vltava_metrics::Cleaned;
 use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
 use vltava_runtime::blocking::spawn_blocking;
 
 /// The number of bytes between two checks of the rate.
@@ -88,6 +88,8 @@ impl Compaction {
         let deletions = self.spec.table.deletions();
         let clock = &self.spec.clock;
 
+        // Tombstones expire by a time that other nodes confirm, since this node's clock may be
+        // wrong.
         match self.clean(deletions.confirmed_time(clock), deletions.stamp(clock)).await {
             Ok(stats) => {
                 self.spec.state.registry.lock().succeeded(&self.guard.id);
@@ -105,6 +107,7 @@ impl Compaction {
             Err(EarlyEnd::Moot(code)) if code != ErrorCode::None && self.pacer().is_wanted() => {
                 tracing::warn!(partition = %name, %code, "compaction ended early: the log is not available");
             }
+            // The compaction was cancelled, which is no problem.
             Err(EarlyEnd::Moot(code)) => {
                 tracing::debug!(partition = %name, %code, "compaction ended early");
             }
@@ -159,7 +162,9 @@ impl Compaction {
         result
     }
 
-    /// Replaces diskless references with the real batches, in all segments that may be compacted.
+    /// Prepares the log of a diskless topic for compaction. Such a log has only references to
+    /// batches in an object store. They are replaced with the real batches, one segment after the
+    /// other, in all segments that may be compacted.
     async fn inline_references(&self) -> Result<(), EarlyEnd> {
         let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
         let view = self.replica.view().await?;
@@ -170,6 +175,7 @@ impl Compaction {
             let log = view.clone();
             let settings = self.replica.settings().log.clone();
             let begun = spawn_blocking(move || Inlining::begin(&log, &settings, below));
+            // `None` means that no such segment has references any more.
             let Some(mut inlining) = begun.await?? else { return Ok(()) };
 
             while let Some(offsets) = inlining.rest() {
@@ -185,16 +191,21 @@ impl Compaction {
                     let is_wanted = pacer.take(real.len() as u64);
                     Ok::<_, Error>(is_wanted.then_some(inlining))
                 });
+                // `ErrorCode::None` stands for a cancelled compaction.
                 inlining = pushing.await??.ok_or(ErrorCode::None)?;
             }
 
             let replacement = spawn_blocking(move || inlining.finish()).await??;
-            self.replace(Arc::new(replacement), false).await?;
+            let removes_tombstones = false;
+            self.replace(Arc::new(replacement), removes_tombstones).await?;
         }
     }
 
-    /// Maps the keys, rewrites the segments group by group, and stores the cleaner's checkpoint.
-    /// `truncations` is the log's count of truncations when `basis` was taken.
+    /// Compacts the log as Kafka's cleaner does: maps each key to its newest offset, rewrites the
+    /// segments group by group, and stores the cleaner's checkpoint.
+    ///
+    /// `basis` is the log's state at the beginning, and `truncations` its count of truncations
+    /// then. Tombstones expire by the time `now`, and the retention of new ones begins at `stamp`.
     async fn compact(
         &self,
         basis: Basis,
@@ -204,15 +215,7 @@ impl Compaction {
     ) -> Result<Stats, EarlyEnd> {
         self.checkpoint_recovery_point().await?;
 
-        let config = self.spec.config.load();
-        let threads = u64::try_from(config.log_cleaner_threads()).unwrap_or(1).max(1);
-        let limits = Limits {
-            map_bytes: u64::try_from(config.log_cleaner_dedupe_buffer_size()).unwrap_or(0)
-                / threads,
-            load_factor: config.log_cleaner_io_buffer_load_factor(),
-        };
-        drop(config);
-
+        let limits = self.key_map_limits();
         let candidate = self.candidate;
         let mut pacer = self.pacer();
         let mut work = spawn_blocking(move || {
@@ -222,7 +225,8 @@ impl Compaction {
         work.keep_tombstones_from(stamp);
 
         loop {
-            // Checked for each group of segments, since a replica may fall behind meanwhile.
+            // Tombstones and markers must stay, whatever their age, while another replica is out of
+            // sync. Checked for each group of segments, since a replica may fall behind meanwhile.
             let holds_tombstones = must_hold_tombstones(&self.replica);
             if holds_tombstones {
                 work.hold_tombstones();
@@ -241,23 +245,41 @@ impl Compaction {
             if has_expired && holds_tombstones {
                 self.spec.table.note_held_tombstones(self.replica.id);
             }
-            self.replace(Arc::new(replacement), has_expired && !holds_tombstones).await?;
+            let removes_tombstones = has_expired && !holds_tombstones;
+            self.replace(Arc::new(replacement), removes_tombstones).await?;
         }
 
+        self.checkpoint_cleaned(work.end(), truncations).await?;
+        Ok(work.stats())
+    }
+
+    /// The limits of the map from keys to offsets. The cleaner's threads share its memory equally.
+    fn key_map_limits(&self) -> Limits {
+        let config = self.spec.config.load();
+        let threads = u64::try_from(config.log_cleaner_threads()).unwrap_or(1).max(1);
+        let total_bytes = u64::try_from(config.log_cleaner_dedupe_buffer_size()).unwrap_or(0);
+        Limits {
+            map_bytes: total_bytes / threads,
+            load_factor: config.log_cleaner_io_buffer_load_factor(),
+        }
+    }
+
+    /// Records that the log is compacted up to `end`, unless its count of truncations is no longer
+    /// `truncations`, and writes the cleaner's checkpoint.
+    async fn checkpoint_cleaned(&self, end: Offset, truncations: u64) -> Result<(), EarlyEnd> {
         let logs = self.spec.logs.clone();
         let replica = self.replica.clone();
-        let end = work.end();
-        // Record the cleaned offset in the log's own actor, so that it is not set for another log of the same name, or
-        // for records that have replaced the compacted ones.
-        let note = move |log: &mut Log| {
-            if log.truncations() == truncations {
-                log.note_compacted(end);
-                logs.note_cleaned(replica.log_dir(), &replica.name, end);
-            }
-        };
-        self.replica.with_log(note).await?;
-        self.write_checkpoint(CLEANER_OFFSETS).await?;
-        Ok(work.stats())
+        // Record the cleaned offset in the log's own actor, so that it is not set for another log
+        // of the same name, or for records that have replaced the compacted ones.
+        self.replica
+            .with_log(move |log| {
+                if log.truncations() == truncations {
+                    log.note_compacted(end);
+                    logs.note_cleaned(replica.log_dir(), &replica.name, end);
+                }
+            })
+            .await?;
+        self.write_checkpoint(CLEANER_OFFSETS).await
     }
 
     /// Writes the recovery point. Otherwise a check after a crash could begin in the middle of a segment that was
@@ -265,10 +287,9 @@ impl Compaction {
     async fn checkpoint_recovery_point(&self) -> Result<(), EarlyEnd> {
         let logs = self.spec.logs.clone();
         let replica = self.replica.clone();
-        let note = move |log: &mut Log| {
-            logs.note(replica.log_dir(), &replica.name, || log.offsets());
-        };
-        self.replica.with_log(note).await?;
+        self.replica
+            .with_log(move |log| logs.note(replica.log_dir(), &replica.name, || log.offsets()))
+            .await?;
         self.write_checkpoint(RECOVERY_POINTS).await
     }
 
@@ -286,6 +307,8 @@ impl Compaction {
         replacement: Arc<Replacement>,
         removes_tombstones: bool,
     ) -> Result<(), EarlyEnd> {
+        // Step 1: mark the new files as complete. `Ok(false)` means that the old segments have
+        // changed meanwhile. A removal of tombstones is stored first, which waits for the disk.
         let new = replacement.clone();
         let begin = move |log: &mut Log| log.begin_replacing(&new);
         let marked = if removes_tombstones {
@@ -295,6 +318,7 @@ impl Compaction {
         };
         if !matches!(marked, Ok(Ok(true))) {
             discard(replacement).await;
+            // Return an error as it is. Without one, the compaction counts as cancelled.
             marked??;
             return Err(EarlyEnd::Moot(ErrorCode::None));
         }
@@ -306,14 +330,16 @@ impl Compaction {
             return Err(error);
         }
 
+        // Step 2: put the new segment in place, unless that has become unsafe.
         let new = replacement.clone();
         let now = self.spec.clock.now();
         let table = self.spec.table.clone();
         let replica = self.replica.clone();
         let finish = move |log: &mut Log| {
-            // Check for a move to another log directory inside the log's actor. The mover also messages that actor
-            // before it copies, so either the move or the compaction sees the other.
-            // And a new replica may have begun to copy the old segments meanwhile.
+            // A replica that moves to another log directory must not be compacted. The mover also
+            // messages this actor before it copies, so either the move or the compaction sees the
+            // other. And a new replica may have begun to copy the old segments, and need their
+            // tombstones.
             if table.moving(&replica.id).is_some()
                 || (removes_tombstones && must_hold_tombstones(&replica))
             {

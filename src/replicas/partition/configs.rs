@@ -16,10 +16,14 @@ use vltava_runtime::task;
 
 impl PartitionManager {
     /// Computes the settings of a topic's replicas from the broker's configuration and `image`.
+    /// Beside the topic's configuration, they say whether it is a mirror (a read-only copy of a
+    /// topic in another cluster), and what `vltava undo` keeps of its deleted records.
     pub(super) fn topic_settings(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
-        let settings = self.settings.for_overrides(&self.spec.config.load(), overrides);
-        let settings = settings
+        // A topic stays encrypted if its key setting has vanished without an explicit deletion.
+        let settings = self
+            .settings
+            .for_overrides(&self.spec.config.load(), overrides)
             .or_encrypted_with(own_settings::former_master_key(image, topic))
             .for_topic(topic);
         if (settings.log.tier.is_some() || settings.log.diskless)
@@ -29,6 +33,7 @@ impl PartitionManager {
         }
 
         let is_mirrored = mirrors::is_mirrored(image, topic);
+        // A mirror compares its last batch with its source's, so that batch stays on the disk.
         let tier =
             settings.log.tier.map(|tier| TierSettings { keeps_last_batch: is_mirrored, ..tier });
         // Topics share their log settings, unless undo or mirroring makes them differ.
@@ -52,23 +57,27 @@ impl PartitionManager {
     /// `image`. Only a change of the broker's settings, or of a mirror, visits all replicas.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
-        // The healer writes its journal every few seconds while it works, and no log depends on that.
+        // The healer, which moves replicas by itself, stores its journal among the broker's
+        // settings every few seconds. No log depends on that.
         let broker_changed = !Arc::ptr_eq(&config, &self.config)
             && !healer_journal::is_only_change(&self.config, &config);
 
         self.reused_names.update(before, image);
-        // The changes of retentions and policies that `vltava undo` can take back.
+        // Changes of retention or cleanup policy that `vltava undo` has begun or ceased to cover.
+        // Such a change of a broker's default concerns all topics.
         let limits = self.update_limits(before, image);
         let broker_changed = broker_changed
             || limits.iter().any(|limit| ResourceType(limit.resource_type) != ResourceType::TOPIC);
-        let limited =
+        let topics_with_new_limits =
             HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|limit| limit.resource.into()));
+        // Mirrors, undo and tables keep their state in special settings. Any of them but those of
+        // undo and tables may concern a mirror.
         let same_mirrors = image
             .configs
             .copies_unlike(&before.configs)
             .all(|key| key.starts_with(UNDO) || key.starts_with(TABLE));
         if !broker_changed
-            && limited.is_empty()
+            && topics_with_new_limits.is_empty()
             && same_mirrors
             && image.configs.is_same(&before.configs)
         {
@@ -76,6 +85,7 @@ impl PartitionManager {
         }
 
         self.config = config;
+        // The number of logs that may be opened or closed at a time.
         self.opening.set(opening_max(&self.config));
         self.closing.set(opening_max(&self.config));
 
@@ -83,7 +93,7 @@ impl PartitionManager {
             self.spec.table.all()
         } else {
             let changed = image.configs.topics_unlike(&before.configs);
-            BTreeSet::from_iter(changed.iter().chain(&limited))
+            BTreeSet::from_iter(changed.iter().chain(&topics_with_new_limits))
                 .into_iter()
                 .filter_map(|name| image.topics.by_name(name))
                 .flat_map(|topic| topic.registrations().map(|(id, _)| id))
@@ -103,7 +113,7 @@ impl PartitionManager {
                 || (replica.settings().is_mirrored == mirrors::is_mirrored(image, topic)
                     && replica.settings().is_fenced == switches::is_fenced(image, topic));
             let is_same = has_same_config(before, image, topic) && same_mirror;
-            if !broker_changed && !limited.contains(topic.as_str()) && is_same {
+            if !broker_changed && !topics_with_new_limits.contains(topic.as_str()) && is_same {
                 continue;
             }
 

@@ -125,6 +125,7 @@ impl Replica {
     /// that reader. The replica resigns, once per leader epoch, if another one can take over or
     /// repair it.
     pub fn report_damage(&self, offset: Offset, error: &Error) -> ErrorCode {
+        // Records whose master key is missing cannot be read, but are not damaged.
         if matches!(error, Error::Api(_)) && self.locked_by().is_some() {
             return self.report_locked(error);
         }
@@ -138,6 +139,7 @@ impl Replica {
             return error.code();
         }
 
+        // Repairs work on whole segments, so the damage counts from the beginning of its segment.
         let from = segment.map_or(0, |segment| segment.base_offset());
         let has_others = leads && self.machine.lock().has_others_in_sync();
         let is_under_repair = !leads && self.is_under_repair();
@@ -156,13 +158,19 @@ impl Replica {
             unrepaired: damage.and_then(|earlier| earlier.unrepaired),
         };
 
+        // A leader resigns if another replica can lead. But not soon after a failed repair, unless
+        // it could fetch the records anew: two damaged replicas would otherwise lead alternately.
         let may_resign = if leads {
             has_others && (self.redundancy().may_recopy || !merged.is_unrepaired())
         } else {
             self.repair_method(&merged).is_some()
         };
-        if merged.resigned_at.is_none() && may_resign && self.actor().try_send(Resign).is_ok() {
-            merged.resigned_at = Some(Instant::now());
+        if merged.resigned_at.is_none() && may_resign {
+            // If the mailbox is full, the next reader that meets the damage tries again.
+            let is_sent = self.actor().try_send(Resign).is_ok();
+            if is_sent {
+                merged.resigned_at = Some(Instant::now());
+            }
         }
         *damage = Some(merged);
 

@@ -48,19 +48,21 @@ impl Replica {
         // While this guard lives, fetches that wait for records are answered at once.
         let _running = CheckGuard::new(&self.leadership_checks);
         if low_watermark() < offset {
+            // Followers report their log start offsets in fetches, so ask for fresh ones.
             self.machine.lock().await_fetches();
         }
 
         let mut backoff = BACKOFF;
         loop {
             self.check_leader(NONE)?;
-            let deleted = low_watermark();
-            if deleted >= offset {
-                return Ok(deleted);
+            let lowest_start = low_watermark();
+            if lowest_start >= offset {
+                return Ok(lowest_start);
             }
             if Instant::now() >= deadline {
                 return Err(ErrorCode::RequestTimedOut);
             }
+            // Wake the followers' waiting fetches, whose responses tell them of the new start.
             self.shared_view().waiters().wake_tasks(Watch::LogEnd);
             sleep(backoff.next_delay()).await;
         }

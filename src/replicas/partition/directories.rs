@@ -110,8 +110,9 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
     fate
 }
 
-/// Renames the directory while the actor still has the log, ends the actor, and removes the files
-/// later unless they are kept.
+/// Removes a replica from this node: renames its directory while the actor still has the log, and
+/// ends the actor. The files are deleted after `file.delete.delay.ms`, unless `fate` keeps them for
+/// an operator, or `vltava undo` keeps them to restore a deleted topic.
 ///
 /// `ticket` is the replica's turn among those of the same name. `keeping` is a token that is held
 /// until the directory is renamed and listed for `vltava undo`.
@@ -127,6 +128,7 @@ pub(super) async fn remove_replica(
     ticket.until_turn().await;
     let fate = prepare_removal(&undo, &replica, fate).await;
 
+    // A "stray" is a directory that no replica uses, and that only an operator removes.
     let make_name = if fate == Fate::Kept { names::stray } else { names::deleted };
     let new_name = make_name(&replica.name, Uuid::random());
     let name_for_actor = new_name.clone();
@@ -151,6 +153,7 @@ pub(super) async fn remove_replica(
             let logs = logs.clone();
             let closed = replica.clone();
             let renaming = move || rename_closed(&logs, &closed, new_name);
+            // Give up if the directory belongs to another topic, or the work could not run.
             let Ok(Some(renamed)) = replica.device().run_to_end(renaming).await else { return };
             renamed
         }

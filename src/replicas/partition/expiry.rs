@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use super::cleaner_actor::{CleanerSpec, CompactionGuard};
 use super::compaction::Compaction;
 use super::replica::Replica;
-use vltava_log::Log;
 use vltava_log::cleaner::candidate;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Millis;
@@ -48,16 +47,17 @@ async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) ->
 
     // Retention skips a log while the cleaner replaces a segment of it.
     let guard = exclude_cleaner(spec, replica).await;
-    let retain = move |log: &mut Log| {
-        log.retain(later)?;
-        if is_compacted {
-            // Only closed and synced segments are compacted.
-            log.roll(None, now)?;
-            log.flush(log.log_end_offset(), now)?;
-        }
-        Ok::<_, Error>(())
-    };
-    replica.with_log(retain).await??;
+    replica
+        .with_log(move |log| {
+            log.retain(later)?;
+            if is_compacted {
+                // Only closed and synced segments are compacted.
+                log.roll(None, now)?;
+                log.flush(log.log_end_offset(), now)?;
+            }
+            Ok::<_, Error>(())
+        })
+        .await??;
     drop(guard);
     if !is_compacted {
         return Ok(());
@@ -68,6 +68,7 @@ async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) ->
         let guard = exclude_cleaner(spec, replica).await;
         let view = replica.view().await?;
         let settings = replica.settings().log.clone();
+        // Without the cleaner's checkpoint, the whole log counts as dirty.
         let candidate = candidate(&view, &settings, None, later)?;
         if candidate.cleanable_bytes > 0 {
             let spec = spec.clone();

@@ -206,7 +206,8 @@ pub(super) fn open(
     }
 
     let source = moving.replica.shared_view();
-    // The log may have been compacted while the copy's disk was away.
+    // An earlier process has begun this copy. The log may have been compacted since, while the
+    // copy's disk was away, and have lost tombstones that the copy still needs.
     let settings = log.settings();
     let may_miss_tombstones = moving.resumed
         && !is_reopened
@@ -280,6 +281,7 @@ fn append(
     if log.log_end_offset() < source.local_start_offset() {
         log.begin_like(source, now)?;
     }
+    // The copy must be encrypted if the source is, even if the topic's setting is missing.
     log.encrypt_like(source)?;
 
     let from = log.log_end_offset();
@@ -299,6 +301,7 @@ fn append(
         if !bytes.is_empty() {
             log.append_as_follower(&bytes, NONE, now)?;
         }
+        // The source may end with offsets that have no records. The copy skips them too.
         log.skip_to(source.behind_gap(log.log_end_offset()).min(up_to), now)?;
     }
 
@@ -307,8 +310,9 @@ fn append(
     Ok(copied)
 }
 
-/// Replaces `source` by the copy, while nobody writes. Returns the log to continue with: `source` itself if the copy
-/// has not replaced it. After an error the copy has replaced it, and must be opened again.
+/// Replaces `source` by the copy, while nobody writes. Returns the log to continue with, and the
+/// outcome. That log is `source` itself unless the outcome is [`Swapped::Done`]. An `Err` means
+/// that the copy has replaced the source, but must be opened again.
 pub(super) fn swap(
     logs: &LogManager,
     moving: &Move,
@@ -338,6 +342,8 @@ pub(super) fn swap(
     replica.set_log_dir(moving.to);
     logs.forget(from, &replica.name);
     *moving.source.lock() = Some(source.dir().to_path_buf());
+
+    // Close both logs, and open the copy anew with the state that the source had only in memory.
     let verifications = source.take_verifications();
     let truncations = source.truncations();
     let epochs = source.view().epochs();
@@ -367,7 +373,8 @@ fn finish(
     future: &mut FutureLog,
     now: Millis,
 ) -> Result<bool, Error> {
-    // The shared objects of segments that the source has deleted may be gone, and the copy could never upload them.
+    // The log of a diskless topic refers to objects in a store. Those of segments that the source
+    // has deleted may be gone, so the copy must not keep these segments.
     let first_segment = |log: &Log| log.view().segments().first().map(|first| first.base_offset());
     let has_stale_references =
         source.settings().diskless && first_segment(&future.log) < first_segment(source);
@@ -395,8 +402,11 @@ fn finish(
     }
 
     source.flush(end, now)?;
-    future.log.adopt_removals(source.view(), !moving.resumed)?;
+    // The copy takes over what the source knows about its removed records and tombstones.
+    let is_fresh_copy = !moving.resumed;
+    future.log.adopt_removals(source.view(), is_fresh_copy)?;
     future.log.close(now)?;
+    // A test can make the move pause or panic here.
     #[cfg(debug_assertions)]
     vltava_runtime::faults::pass("swap", &moving.replica.name.topic);
     // Check again for cancellation, because syncing may have taken long.
@@ -415,6 +425,8 @@ fn exchange_names(
     let name = &moving.replica.name;
     let partition_name = names::partition(name);
     let deleted_name = names::deleted(name, Uuid::random());
+
+    // Records that were set aside in the old directory exist nowhere else, and must stay.
     logs.spare_folders(moving.replica.log_dir(), name)?;
     let exchanged =
         rename(logs, copy, &partition_name).and_then(|()| rename(logs, source, &deleted_name));

@@ -1,4 +1,5 @@
-//! Keeps the records that a follower cuts, and decides whether the cut deserves an alarm.
+//! Saves the records that a follower truncates ("cuts") in a folder beside its log, where Kafka
+//! would just delete them, and decides whether the cut deserves an alarm.
 //!
 //! A leader that was elected from the in-sync or eligible replicas has all committed records. So if all elections since
 //! this log's last record were of that kind, the cut takes nothing that `acks=all` has acknowledged. The high watermark
@@ -112,17 +113,20 @@ impl History {
         now: Millis,
         cut: impl FnOnce(&mut Log) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        // A deliberate bug, which the simulator must find.
         if vltava_runtime::faults::is_planted("disaster-cut-keeps-nothing") {
             return cut(log);
         }
 
         let (kind, from) = self.judge(log, offset, why);
         let end = log.log_end_offset();
+        // The records before `head` and those from `from` on are saved: all if the log begins anew.
         let head =
             if matches!(why, Cut::Whole(_) | Cut::Compacted) { Offset::MAX } else { Offset::MIN };
         let truncations = log.truncations();
         let folder = match log.keep_outside(head, from, kind, now) {
-            // A full disk must not keep the replica out of sync for records that were never committed.
+            // A `Tail` folder is for records that were never committed, or exist elsewhere. A full
+            // disk must not keep the replica out of sync for their sake.
             Err(error) if kind == Kind::Tail && error.is_disk_full() => None,
             kept => kept?,
         };

@@ -72,6 +72,7 @@ impl PartitionManager {
         id: TopicIdPartition,
         registration: &PartitionRegistration,
     ) -> Home {
+        // The directory id in the metadata. A reserved id, such as "lost", names no directory.
         let directory = registration.directory(self.spec.node_id);
         let named = directory.filter(|directory| !is_reserved(directory));
         let working = named.and_then(|named| working_dir(&self.spec.logs, named));
@@ -82,7 +83,8 @@ impl PartitionManager {
         }
 
         let is_directory_gone = match named {
-            // The log may have been on a disk that was replaced since.
+            // The metadata has a placeholder, which is derived from the ids of all the node's
+            // disks. The log may have been on a disk that was replaced since.
             Some(named) if is_unknown_directory(named) => {
                 named != unknown_directory(&self.spec.logs)
             }

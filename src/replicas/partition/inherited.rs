@@ -1,5 +1,11 @@
-//! Decides when a leader must tell the controller of the records that it has [`Inherited`], and what follows from them
-//! when logs are compared. Pure.
+//! Decides when a leader must tell the controller of the records that it has [`Inherited`], and
+//! what follows from them when logs are compared. Pure.
+//!
+//! *Inherited* records are those that a new leader finds in its log from earlier epochs, and is
+//! about to commit. After all replicas have crashed, the controller elects the log with the highest
+//! epoch. That could be a log which has other, uncommitted records at these offsets (figure 8 in
+//! the Raft paper). The leader's report *overrules* such records, so that they do not count in the
+//! election.
 //!
 //! ```text
 //! offset       0  1
@@ -18,8 +24,8 @@ use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_runtime::faults;
 
 /// Returns the inherited records that the leader of `leader_epoch` must report to the controller
-/// before it commits them, or `None` if no report is needed. `known` is the report that the
-/// metadata has so far.
+/// before it commits them, or `None` if no report is needed. `epochs` are those of its log, in
+/// which its own epoch begins at `epoch_start`. `known` is the report that the metadata has so far.
 pub fn to_report(
     epochs: &Epochs,
     leader_epoch: LeaderEpoch,
@@ -27,6 +33,7 @@ pub fn to_report(
     epoch_start: Offset,
     known: Option<Inherited>,
 ) -> Option<Inherited> {
+    // The end of the inherited records. A log that has none needs no report.
     let end = LogEnd { epoch: epochs.epoch_for_offset(epoch_start - 1)?, offset: epoch_start };
 
     // If a leader epoch lies between the oldest uncommitted record and this leader, its leader may
@@ -34,14 +41,16 @@ pub fn to_report(
     let oldest_uncommitted = epochs.epoch_for_offset(high_watermark).unwrap_or(NONE);
     let may_have_rivals = high_watermark < epoch_start && oldest_uncommitted < leader_epoch - 1;
     // After an unclean election, the metadata must not go on overruling the leader's own records.
-    let own_epochs = epochs.entries().iter().rev().map(|entry| entry.epoch);
-    let is_overruled = own_epochs.clone().any(|epoch| overrules(known, epochs, epoch));
+    let log_epochs = epochs.entries().iter().rev().map(|entry| entry.epoch);
+    let is_overruled = log_epochs.clone().any(|epoch| overrules(known, epochs, epoch));
+
+    // Both calls of `is_planted` switch on a deliberate bug, which the simulator must find.
     let is_due = (may_have_rivals || is_overruled) && !faults::is_planted("inherited-not-reported");
     if !is_due {
         return None;
     }
 
-    let earlier_epochs = own_epochs
+    let earlier_epochs = log_epochs
         .filter(|epoch| *epoch < end.epoch && !faults::is_planted("only-last-epoch-reported"));
     Some(Inherited::new(leader_epoch, end, earlier_epochs))
 }

@@ -1,5 +1,9 @@
-//! Looks after the records that this node keeps outside of its logs ([`vltava_log::kept`]): notices folders that an
-//! operator has removed, and removes those that are back in their log, or beyond their bounds.
+//! Looks after the folders in which this node keeps records that have left their logs
+//! ([`vltava_log::kept`]): those that a follower has truncated (`Tail` if `acks=all` cannot have
+//! acknowledged them, `Aside` otherwise), and deleted ones that `vltava undo` can still restore.
+//!
+//! A regular review notices folders that an operator has removed. It removes those whose records
+//! are back in their log, and those that are too old or take too much space.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -12,7 +16,7 @@ use super::undo::settle;
 use vltava_log::kept::{Bounds, Kept, Kind, Share};
 use vltava_metadata::{undo, unreadable};
 use vltava_protocol::extensions::setting::UNDO;
-use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::types::Millis;
 use vltava_runtime::task;
 
 /// A disk with less free space than this, in percent, is nearly full.
@@ -86,7 +90,8 @@ impl Review {
             journal.replay().confirm_losses();
         }
 
-        // A log adds deleted records to its folders without telling anybody.
+        // A log adds deleted records to its folders without telling anybody, so list them anew.
+        // Space that a log is about to free need not be taken from the folders.
         if searches || (bounds.window_ms > 0 && bounds.lacking_bytes > 0) {
             for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
                 logs.note_folders(log_dir, &replica.name);
@@ -102,11 +107,13 @@ impl Review {
 
         let mut folders = logs.kept();
         folders.retain(|kept| kept.log_dir == log_dir);
-        // One failover may leave thousands of tails, and nobody waits for their report to end.
+        // Forget the folders that an operator has removed. Tails are not checked: one failover may
+        // leave thousands, and no alarm depends on them.
         folders.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
 
         // Remove the records that were set aside, once an electable replica has them in its log
         // again.
+        // `rounds` counts the reviews of each folder, and forgets those that this one passes over.
         let rounds_before = std::mem::take(&mut *rounds);
         for kept in folders.iter().filter(|kept| kept.kind == Kind::Aside) {
             let replica = self.spec.table.find(&kept.partition);
@@ -138,6 +145,7 @@ impl Review {
             let round = rounds_before.get(&kept.path).map_or(1, |round| round + 1);
             rounds.insert(kept.path.clone(), round);
             if round.is_power_of_two() {
+                // Checks and syncs the log, and stores its last epoch.
                 settle(logs, kept, self.spec.clock.now());
             }
         }
@@ -153,13 +161,14 @@ impl Review {
         let image = self.spec.table.image.load();
         let displaced = undo::displaced(&image);
         let sources = unreadable::mentioning(&image, &format!("{UNDO}source:"), "");
-        // A return that this release cannot read may need any log that it names.
-        let is_named = |id: TopicId| {
+        // These entries describe restored topics in a format that this release cannot read. Such a
+        // topic may need any log whose topic id appears in their text.
+        let is_needed = |kept: &Kept| {
+            let Some(deleted_log) = &kept.whole else { return false };
+            let id = deleted_log.topic_id;
             let mut texts = sources.iter().filter_map(|key| image.configs.copies().get(*key));
             displaced.contains(&id) || texts.any(|text| text.contains(&id.to_string()))
         };
-        let is_needed =
-            |kept: &Kept| kept.whole.as_ref().is_some_and(|whole| is_named(whole.topic_id));
         let removable = Vec::from_iter(
             folders.iter().filter(|kept| kept.bytes == 0 || !is_needed(kept)).cloned(),
         );
@@ -174,7 +183,7 @@ impl Review {
                     Ok(()) => {
                         tracing::info!(%folder, bytes, "removed deleted records for good: the disk needs the room")
                     }
-                    // A full disk may not even take the note.
+                    // A full disk may not even take the note that says which records are gone.
                     Err(_) => self.remove(kept, "the disk needs the room"),
                 },
             }

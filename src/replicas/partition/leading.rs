@@ -174,10 +174,13 @@ impl Replica {
         let limits = self.settings().replication;
         let mut machine = self.machine.lock();
         if machine.needs_begin(epoch) {
-            let begun = log.view().latest_epoch().filter(|latest| latest.epoch == epoch);
-            let start = begun.map_or(log.log_end_offset(), |latest| latest.start_offset);
+            // The epoch starts at the log's end, unless the log has an entry for it already.
+            let entry = log.view().latest_epoch().filter(|latest| latest.epoch == epoch);
+            let start = entry.map_or(log.log_end_offset(), |latest| latest.start_offset);
             let epochs = log.view().epochs();
             let high_watermark = log.view().high_watermark();
+            // Uncommitted records of earlier epochs are "inherited". The controller may have to
+            // learn of them before they are committed: see the module `inherited`.
             let inherited =
                 to_report(&epochs, epoch, high_watermark, start, self.history().inherited);
             // A mirror's records have the epochs of another cluster, and are never reported.
@@ -185,10 +188,12 @@ impl Replica {
             machine.begin(high_watermark, start, if is_reported { inherited } else { None });
         }
 
-        if machine.check_inherited(written, now, limits) {
+        let has_new_proposal = machine.check_inherited(written, now, limits);
+        if has_new_proposal {
             table.note_proposal(self.id);
         }
-        Some((machine.commit(written, now, limits)?, machine.has_enough(limits.isr_min)))
+        let high_watermark = machine.commit(written, now, limits)?;
+        Some((high_watermark, machine.has_enough(limits.isr_min)))
     }
 
     /// Whether the reopened log, which ended at `end_before` earlier, has lost records that other nodes rely on.

@@ -47,6 +47,7 @@ impl Surveyor {
         let mut report = Report::new();
         let mut to_ask = Vec::new();
         for replica in replicas {
+            // An earlier entry of the same leader epoch stands until a new answer replaces it.
             let earlier =
                 before.get(&replica.id).filter(|(epoch, _)| *epoch == replica.leader_epoch());
             report.extend(earlier.map(|entry| (replica.id, *entry)));
@@ -60,7 +61,10 @@ impl Surveyor {
         // Ask first the replicas that have no entry yet, since the time may not suffice for all.
         to_ask.sort_by_key(|(has_entry, _)| *has_entry);
         let began = Instant::now();
-        for chunk in to_ask.chunks(CHUNK).take_while(|_| began.elapsed() < SURVEY_MAX) {
+        for chunk in to_ask.chunks(CHUNK) {
+            if began.elapsed() >= SURVEY_MAX {
+                break;
+            }
             let asked =
                 chunk.iter().map(async |(_, replica)| (replica.id, self.ask(replica).await));
             report.extend(together(asked).await);
@@ -76,9 +80,12 @@ impl Surveyor {
             && replica.shared_view().missing_start().is_none()
     }
 
-    /// Returns the replica's leader epoch, and what its log holds.
+    /// Returns the replica's leader epoch, and what it can offer in an election: a log with a known
+    /// end, nothing at all, or `Unknown` if its log may have records but cannot be read now.
     async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
         let epoch = replica.leader_epoch();
+        // The report by which an earlier leader has overruled uncommitted records (see the module
+        // `inherited`). It does not apply to a mirror, whose epochs are another cluster's.
         let mut inherited = replica.history().inherited;
         if inherited.is_some() && replica.settings().is_mirrored {
             inherited = None;
@@ -101,6 +108,8 @@ impl Surveyor {
                     Holding::Unserved(end)
                 }
             }
+            // `lacks_kept`: the topic was restored by an undo, and this replica's records were
+            // gone.
             _ if is_missing || is_useless || replica.history().lacks_kept => Holding::Nothing,
             _ => Holding::Unknown,
         };

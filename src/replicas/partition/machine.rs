@@ -12,8 +12,10 @@
 //! * A follower is proposed when it has everything up to the high watermark and up to the beginning of this leader's
 //!   epoch, and only under the broker epoch with which it has fetched (KIP-903).
 //! * The high watermark does not move while fewer replicas are in sync than `min.insync.replicas` asks for (KIP-966).
-//! * After a crash of all replicas, the best copy has all committed records that any has. So [`Inherited`] records are
-//!   committed only when the controller knows of them. A record of this epoch is no substitute: the crash may take it.
+//! * After a crash of all replicas, the best copy has all committed records that any has. So
+//!   [`Inherited`] records, which a new leader finds uncommitted from earlier epochs, are committed
+//!   only when the controller knows of them. A record of this epoch is no substitute: the crash may
+//!   take it.
 
 mod leadership_check;
 pub mod testing;
@@ -189,9 +191,10 @@ impl Machine {
     /// until they fetch. A replica that does not lead keeps no state here.
     pub fn update(&mut self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
         let leads = partition.leader == me;
-        let is_same_incarnation =
+        // The in-sync set is empty here unless this node has been the leader.
+        let is_same_leadership =
             leads && self.leader_epoch == partition.leader_epoch && !self.isr.is_empty();
-        if is_same_incarnation && partition.partition_epoch < self.partition_epoch {
+        if is_same_leadership && partition.partition_epoch < self.partition_epoch {
             // Ignore this metadata: a controller response has already brought a newer partition state.
             return;
         }
@@ -199,7 +202,7 @@ impl Machine {
             *self = Self::default();
             return;
         }
-        if !is_same_incarnation {
+        if !is_same_leadership {
             *self = Self::default();
         }
 
@@ -215,23 +218,15 @@ impl Machine {
                 existing.unwrap_or_else(|| Follower::new(id, caught_up))
             })
             .collect();
-        let isr = &self.isr;
-        let leaving = &self.leaving;
-        let has_left =
-            |id: &NodeId| !partition.isr.contains(id) && (isr.contains(id) || leaving.contains(id));
-        for follower in self.followers.iter_mut().filter(|follower| has_left(&follower.id)) {
-            // A follower that left the ISR lacks the records written meanwhile. Reset its progress, so that producers
-            // do not wait while it catches up.
-            follower.caught_up = Millis::MIN;
-            follower.last_fetch = Millis::MIN;
-            follower.goal = None;
-        }
+        self.reset_removed_followers(partition);
 
         if self.followers.is_empty() {
             // Without followers the log moves its high watermark by itself.
             self.begun = None;
         }
-        if partition.partition_epoch > self.partition_epoch || !is_same_incarnation {
+        if partition.partition_epoch > self.partition_epoch || !is_same_leadership {
+            // The partition has changed since the proposal, so the controller can no longer accept
+            // it.
             self.proposed = None;
         }
 
@@ -246,6 +241,25 @@ impl Machine {
         self.assert_invariants();
     }
 
+    /// Resets the progress of the followers that `partition` has removed from the in-sync set. They
+    /// lack the records written meanwhile, and producers must not wait while they catch up.
+    fn reset_removed_followers(&mut self, partition: &PartitionRegistration) {
+        for follower in &mut self.followers {
+            let was_in_sync =
+                self.isr.contains(&follower.id) || self.leaving.contains(&follower.id);
+            if was_in_sync && !partition.isr.contains(&follower.id) {
+                follower.caught_up = Millis::MIN;
+                follower.last_fetch = Millis::MIN;
+                follower.goal = None;
+            }
+        }
+    }
+
+    /// The follower on the node `id`. `None` for the leader itself.
+    fn follower(&self, id: NodeId) -> Option<&Follower> {
+        self.followers.iter().find(|follower| follower.id == id)
+    }
+
     /// Checks, in debug builds, what must hold between two calls.
     fn assert_invariants(&self) {
         if !cfg!(debug_assertions) {
@@ -255,8 +269,7 @@ impl Machine {
             let is_idle = self.proposed.is_none() && self.begun.is_none();
             return assert!(is_idle, "a replica that does not lead has a leader's state: {self:?}");
         }
-        let is_follower = |id: &NodeId| self.followers.iter().any(|follower| follower.id == *id);
-        let leaders = self.isr.iter().filter(|id| !is_follower(id)).count();
+        let leaders = self.isr.iter().filter(|id| self.follower(**id).is_none()).count();
         assert_eq!(leaders, 1, "the in-sync set must have the leader, and only replicas: {self:?}");
         if let Some(proposed) = &self.proposed {
             assert!(
@@ -264,7 +277,7 @@ impl Machine {
                 "a replica is proposed twice"
             );
             assert!(
-                proposed.iter().any(|(id, _)| !is_follower(id)),
+                proposed.iter().any(|(id, _)| self.follower(*id).is_none()),
                 "the leader proposes to leave"
             );
         }
@@ -357,6 +370,8 @@ impl Machine {
         if self.proposed.is_some() {
             return Ok(false);
         }
+        // The log's offsets in this epoch are unknown until the partition's actor has reported
+        // them.
         let Some(begun) = self.begun else { return Ok(false) };
 
         let id = follower.id;
@@ -386,11 +401,10 @@ impl Machine {
         if self.proposed.is_some() || self.begun.is_none() {
             return false;
         }
-        let lags = |id: &NodeId| {
-            let follower = self.followers.iter().find(|follower| follower.id == *id);
-            follower.is_some_and(|follower| !follower.is_caught_up(leader_end, now, limits))
-        };
-        let kept: Vec<NodeId> = self.isr.iter().copied().filter(|id| !lags(id)).collect();
+        let mut kept = self.isr.clone();
+        kept.retain(|id| {
+            self.follower(*id).is_none_or(|follower| follower.is_caught_up(leader_end, now, limits))
+        });
         let changes = kept.len() < self.isr.len() || self.is_recovering;
         if changes {
             self.propose(kept);
@@ -402,12 +416,12 @@ impl Machine {
     fn propose(&mut self, mut isr: Vec<NodeId>) {
         // Sorted, as Kafka's leaders send it and tools show it.
         isr.sort_unstable();
-        let with_broker_epoch = |id: NodeId| {
-            let follower = self.followers.iter().find(|follower| follower.id == id);
-            (id, follower.map_or(NONE.into(), |follower| follower.broker_epoch))
-        };
         debug_assert!(self.proposed.is_none(), "the last proposal may still take effect");
-        self.proposed = Some(isr.into_iter().map(with_broker_epoch).collect());
+        let members = isr
+            .into_iter()
+            .map(|id| (id, self.follower(id).map_or(NONE.into(), |follower| follower.broker_epoch)))
+            .collect();
+        self.proposed = Some(members);
         self.assert_invariants();
     }
 
@@ -428,6 +442,7 @@ impl Machine {
 
     /// Applies the controller's response to an ISR proposal. True if the proposal must be sent again.
     pub fn altered(&mut self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
+        // Ignore the answer to a proposal that newer metadata has overtaken.
         let is_current =
             sent.leader_epoch == self.leader_epoch && sent.partition_epoch == self.partition_epoch;
         if !is_current || self.proposed.is_none() {
@@ -438,10 +453,12 @@ impl Machine {
             Ok(altered) if altered.leader_epoch == self.leader_epoch => {
                 self.partition_epoch = altered.partition_epoch;
                 let before = std::mem::replace(&mut self.isr, altered.isr);
+                // The removed replicas still count as electable until the local metadata agrees.
                 self.leaving.extend(before.into_iter().filter(|id| !self.isr.contains(id)));
                 self.proposed = None;
                 self.is_recovering = false;
-                // A controller of Kafka or of an earlier release skips the report, so the metadata may never show it.
+                // The controller has the report on inherited records now. One of Kafka or of an
+                // earlier release ignores it, so do not wait for the metadata to show it.
                 self.note_reported(sent.inherited);
                 false
             }
@@ -543,6 +560,7 @@ impl Machine {
                 follower.is_eligible && now.saturating_sub(follower.caught_up) <= limits.lag_max_ms;
             joins || self.electable().any(|id| id == follower.id)
         };
+        // A deliberate bug, which the simulator must find.
         if faults::is_planted("high-watermark-ahead") {
             return Some(written);
         }
@@ -579,11 +597,12 @@ impl Machine {
     /// The followers in sync that can serve a consumer at `offset`, the one with most records first. At the end of its
     /// log a follower can, too: that is where most consumers are.
     pub(super) fn in_sync_with(&self, offset: Offset) -> Vec<NodeId> {
-        let can_serve = |follower: &&Follower| {
-            self.isr.contains(&follower.id)
-                && (follower.log_start..=follower.log_end).contains(&offset)
-        };
-        let mut followers: Vec<_> = self.followers.iter().filter(can_serve).collect();
+        let mut followers: Vec<_> = self
+            .followers
+            .iter()
+            .filter(|follower| self.isr.contains(&follower.id))
+            .filter(|follower| (follower.log_start..=follower.log_end).contains(&offset))
+            .collect();
         followers.sort_by_key(|follower| std::cmp::Reverse(follower.log_end));
         followers.into_iter().map(|follower| follower.id).collect()
     }

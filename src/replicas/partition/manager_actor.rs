@@ -218,6 +218,7 @@ impl PartitionManager {
             self.apply_topics(&before, &image);
         }
         if before.topics.is_empty() {
+            // The manager may have restarted, and missed the deletion of topics.
             self.remove_orphans(&image);
         }
 
@@ -233,8 +234,9 @@ impl PartitionManager {
         for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
             let logs = self.spec.logs.clone();
             if logs.is_working(log_dir) {
-                let note = move || logs.note_used_producer_ids(log_dir, next);
-                task::spawn(async move { device.run(note).await });
+                task::spawn(async move {
+                    device.run(move || logs.note_used_producer_ids(log_dir, next)).await
+                });
             }
         }
     }
@@ -263,17 +265,13 @@ impl PartitionManager {
             _ => return table.set_applied_offset(offset),
         };
 
+        // The starts of replicas that wait for a deleted one of the same name.
         let late = std::mem::take(&mut self.late);
-        // The logs of new replicas are opened at once, and so are those that have work waiting. A
-        // stopped mirror may have kept records that must expire, which are found when its log is
-        // opened.
-        let must_open = |replica: &Arc<Replica>| {
-            !self.places.has_found(&replica.name)
-                || replica.settings().mirrored_ends.is_some()
-                || self.spec.logs.awaits_opening(replica.log_dir(), &replica.name)
-        };
-        let new = started.into_iter().filter(|replica| !replica.is_offline() && must_open(replica));
-        let making_dirs = make_dirs(self.opening.clone(), new.collect());
+        let to_open = started
+            .into_iter()
+            .filter(|replica| !replica.is_offline() && self.must_open_at_once(replica))
+            .collect();
+        let making_dirs = make_dirs(self.opening.clone(), to_open);
 
         task::spawn(async move {
             let all_late = async {
@@ -282,27 +280,41 @@ impl PartitionManager {
                     let _ = start.await;
                 }
             };
+            // A replica that is even later must not hold up the metadata of all others.
             let _ = tokio::time::timeout(LATE_MAX, all_late).await;
-            // An error means that the supervisor has ended, and all replicas with it.
+            // The supervisor answers when the new actors take messages. An error means that it has
+            // ended, and all replicas with it.
             let _ = supervisor.send(Settle).await;
             table.set_applied_offset(offset);
             making_dirs.await;
         });
     }
 
+    /// Whether a replica's log is opened without waiting for a request: it is new, or has work
+    /// waiting. A stopped mirror may have kept records that must expire, which are found when its
+    /// log is opened.
+    fn must_open_at_once(&self, replica: &Replica) -> bool {
+        !self.places.has_found(&replica.name)
+            || replica.settings().mirrored_ends.is_some()
+            || self.spec.logs.awaits_opening(replica.log_dir(), &replica.name)
+    }
+
     /// Removes replicas whose topics are deleted. A restarted manager has no earlier image to compare with, but the
     /// table still has the replicas.
     fn remove_orphans(&mut self, image: &Image) {
-        let is_orphan = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_none();
-        let orphans: Vec<_> = self.spec.table.all().into_iter().filter(is_orphan).collect();
+        let mut orphans = self.spec.table.all();
+        orphans.retain(|replica| image.topics.by_id(replica.id.topic_id).is_none());
         for replica in orphans {
             self.remove_unassigned(&replica);
             self.spec.metrics.topics.forget(&replica.name.topic);
         }
     }
 
-    /// Sets the directories of partitions aside that are not assigned to this node: they were deleted or moved while it
-    /// was down. An image that includes the registration of this process includes all earlier decisions.
+    /// Renames the directories of partitions that are not assigned to this node ("strays"): they
+    /// were deleted or moved while it was down. Their records stay on the disk.
+    ///
+    /// Runs once, for the first image that has the registration of this process, since that image
+    /// includes all earlier decisions.
     fn set_strays_aside(&mut self, image: &Image) {
         if self.has_started || !self.is_registered_in(image) {
             return;
@@ -316,7 +328,7 @@ impl PartitionManager {
             .places
             .take_strays(|name| !assigned.contains(name) && name.topic != METADATA_TOPIC);
 
-        // Remove the unfinished copies that no move has resumed.
+        // Remove the unfinished copies from moves between log directories that were not resumed.
         let moves = self.spec.table.moves();
         let moving: HashSet<_> = moves.iter().map(|moving| &moving.replica.name).collect();
         let abandoned_copies = self
@@ -333,19 +345,21 @@ impl PartitionManager {
             .map(|(name, log_dir)| (self.spec.names.lock().join(&name), name, log_dir))
             .collect();
         let undo = self.undo();
+        // While this token lives, the node knows that it has yet to list folders for `vltava undo`.
         let keeping = self.spec.table.keeping();
         task::spawn(async move {
             let _keeping = keeping;
             for (mut ticket, name, log_dir) in strays {
                 ticket.until_turn().await;
                 let undo = undo.clone();
-                let aside = vltava_runtime::blocking::spawn_blocking(move || {
+                let renaming = vltava_runtime::blocking::spawn_blocking(move || {
+                    // A test can make the node pause or panic here.
                     #[cfg(debug_assertions)]
                     vltava_runtime::faults::pass("stray", &name.topic);
                     undo.retire(log_dir, &name);
                 });
                 // An error means that the node is stopping.
-                let _ = aside.await;
+                let _ = renaming.await;
             }
         });
     }
@@ -378,6 +392,7 @@ impl PartitionManager {
     /// replicas whose partition is unchanged from `old` are skipped.
     fn topic_changed(&mut self, image: &Image, topic: &TopicImage, old: Option<&Arc<TopicImage>>) {
         let traffic = self.spec.metrics.topics.of(&topic.name);
+        // The topic's settings are computed only if a replica is created, and only once.
         let mut settings = None;
         let mut started = Vec::new();
         for (id, registration) in topic.registrations() {
@@ -395,6 +410,7 @@ impl PartitionManager {
                 continue;
             }
 
+            // An offline replica whose records others have is removed, and so created anew below.
             if let Some(lost) =
                 existing.take_if(|replica| self.is_replaceable(replica, image, registration))
             {
@@ -419,6 +435,8 @@ impl PartitionManager {
                 replica
             });
             replica.update(self.spec.node_id, self.spec.clock.monotonic(), registration);
+            // Tell the controller if it has the wrong log directory, and have all checked again
+            // later.
             self.reporter.compare(&replica, registration);
             self.agreed = None;
         }
@@ -439,8 +457,9 @@ impl PartitionManager {
         let name = &replica.name;
         let id = replica.id;
 
-        // A stray, or the kept log of a restored topic, decides the log directory if there is no
-        // other log.
+        // If there is no other log, the replica may adopt an old one, and goes to its log
+        // directory: a stray (a directory that was set aside), or the log that `vltava undo` has
+        // kept of the deleted topic that this one restores.
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = if wants_stray {
@@ -456,7 +475,7 @@ impl PartitionManager {
             _ => self.home(name, id, registration),
         };
 
-        let wanted = match home {
+        let required_dir = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
             Home::Missing if may_start_empty || self.may_copy(image, registration) => None,
@@ -464,22 +483,24 @@ impl PartitionManager {
                 tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");
                 let cause = if home == Home::Unknown { Cause::Unlocated } else { Cause::Missing };
                 replica.set_offline(cause);
+                // An offline replica still needs some log directory, so it gets the first.
                 Some(0)
             }
         };
-        replica.set_log_dir(self.place(&replica.name, replica.id, wanted));
+        replica.set_log_dir(self.place(&replica.name, replica.id, required_dir));
     }
 
-    /// Chooses the log directory of a replica, in the order that [`Places`] describes. `wanted` is
-    /// the directory that the metadata names.
+    /// Chooses the log directory of a replica: one in which its log was found, else `required_dir`,
+    /// which the metadata names, else the one that an AlterReplicaLogDirs has asked for in advance,
+    /// else the one that the log manager picks. [`Places`] has the details.
     fn place(
         &mut self,
         name: &TopicPartition,
         id: TopicIdPartition,
-        wanted: Option<usize>,
+        required_dir: Option<usize>,
     ) -> usize {
         // If the log was found in several directories, pick by topic id: one may belong to a deleted topic.
-        let wanted = wanted.or_else(|| match &*self.places.found_in(name) {
+        let required_dir = required_dir.or_else(|| match &*self.places.found_in(name) {
             [] | [_] => None,
             several => several.iter().copied().find(|log_dir| self.is_own(*log_dir, name, id)),
         });
@@ -488,15 +509,16 @@ impl PartitionManager {
         let config = self.spec.config.load();
         // The metadata log may have a directory of its own, which takes no partitions.
         let data_dirs = config.log_dirs();
-        let is_closed = |dir: &Path| {
+        let takes_no_new_logs = |dir: &Path| {
             config.is_cordoned(dir) || data_dirs.iter().all(|data_dir| data_dir != dir)
         };
-        let preferred = self.spec.table.preferred_dirs.lock().take(name).filter(|log_dir| {
+        let requested_dir = self.spec.table.preferred_dirs.lock().take(name).filter(|log_dir| {
             let dir = logs.dirs().get(*log_dir).filter(|dir| !dir.is_offline());
-            dir.is_some_and(|dir| !is_closed(dir.path()) && !dir.device().is_stuck())
+            dir.is_some_and(|dir| !takes_no_new_logs(dir.path()) && !dir.device().is_stuck())
         });
-        let pick = |counts: &[usize]| preferred.or_else(|| logs.pick_dir(counts, is_closed));
-        self.places.place(name, wanted, pick)
+        let choose_for_new_log =
+            |counts: &[usize]| requested_dir.or_else(|| logs.pick_dir(counts, takes_no_new_logs));
+        self.places.place(name, required_dir, choose_for_new_log)
     }
 
     fn topic_gone(&mut self, topic: &TopicImage) {
@@ -529,7 +551,8 @@ impl PartitionManager {
     /// Removes a replica from the table, ends its actor, and renames its directory.
     fn remove(&mut self, replica: &Arc<Replica>, fate: Fate) {
         self.spec.table.change(|table| table.remove(replica));
-        // A later topic of the same name may use another log directory.
+        // Forget its log directory, since a later topic of the same name may use another. `copy` is
+        // what an unfinished move between log directories has left.
         let copy = self.places.forget(&replica.name, replica.log_dir());
         if fate != Fate::Kept {
             self.remove_dirs(Vec::from_iter(copy));
@@ -538,11 +561,14 @@ impl PartitionManager {
             moving.cancel();
         }
 
-        replica.set_leadership(-1, false, replica.leader_epoch());
+        let no_leader = -1;
+        let leads = false;
+        replica.set_leadership(no_leader, leads, replica.leader_epoch());
         // Wake waiting fetches even on a follower, because consumers may read from it too.
         replica.shared_view().waiters().wake_all();
 
         let Some(supervisor) = self.watch.supervisor() else { return };
+        // A new replica of this name must wait until the directory is renamed.
         let ticket = self.spec.names.lock().join(&replica.name);
         let keeping = self.spec.table.keeping();
         task::spawn(remove_replica(

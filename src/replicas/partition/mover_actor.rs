@@ -99,9 +99,11 @@ pub struct Mover {
 impl Mover {
     /// A mover without moves.
     pub fn new(spec: MoverSpec, watch: DeathWatch) -> Self {
-        let threads = spec.config.load().num_replica_alter_log_dirs_threads();
-        let threads = threads.and_then(|threads| usize::try_from(threads).ok());
-        let turns = threads.filter(|threads| *threads > 0).unwrap_or(spec.logs.dirs().len());
+        let configured = spec.config.load().num_replica_alter_log_dirs_threads();
+        let turns = configured
+            .and_then(|threads| usize::try_from(threads).ok())
+            .filter(|threads| *threads > 0)
+            .unwrap_or(spec.logs.dirs().len());
         Self {
             spec,
             turns: Arc::new(Semaphore::new(turns.max(1))),
@@ -114,28 +116,29 @@ impl Mover {
 
     /// Handles AlterReplicaLogDirs for one partition: starts a move, and cancels one that goes
     /// elsewhere. For a replica that does not exist yet, it remembers the directory as preferred.
-    fn alter(&self, wanted: &AlterLogDir, ctx: &mut Context<Self>) -> Result<(), ErrorCode> {
-        if !names::has_future(&wanted.name) {
+    fn alter(&self, request: &AlterLogDir, ctx: &mut Context<Self>) -> Result<(), ErrorCode> {
+        if !names::has_future(&request.name) {
             return Err(ErrorCode::InvalidTopicException);
         }
 
         let logs = &self.spec.logs;
         let data_dirs = self.spec.config.load().log_dirs();
-        let path = data_dirs.iter().find(|dir| paths::is_same(dir, &wanted.path));
+        let path = data_dirs.iter().find(|dir| paths::is_same(dir, &request.path));
         let to = path.and_then(|path| logs.find_dir(path)).ok_or(ErrorCode::LogDirNotFound)?;
         if logs.dirs().get(to).is_none_or(|dir| dir.is_offline()) {
             return Err(ErrorCode::KafkaStorageError);
         }
-        if self.spec.config.load().is_cordoned(&wanted.path) {
+        if self.spec.config.load().is_cordoned(&request.path) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
 
-        let Some(replica) = self.spec.table.find(&wanted.name) else {
-            self.spec.table.preferred_dirs.lock().insert(wanted.name.clone(), to);
+        let Some(replica) = self.spec.table.find(&request.name) else {
+            // As in Kafka, the directory is remembered, and the caller gets an error all the same.
+            self.spec.table.preferred_dirs.lock().insert(request.name.clone(), to);
             return Err(ErrorCode::ReplicaNotAvailable);
         };
         // A preference may have come too late for this replica. It must not apply to a later one.
-        self.spec.table.preferred_dirs.lock().take(&wanted.name);
+        self.spec.table.preferred_dirs.lock().take(&request.name);
         if replica.is_offline() {
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -206,7 +209,9 @@ impl MoveTask {
     async fn run(self) {
         let name = &self.moving.replica.name;
         if self.moving.replica.log_dir() == self.moving.to {
-            // A cancelled move may be about to complete. Once this message is handled, it has completed or never will.
+            // This is a move back, after a move away was cancelled. That one may be about to
+            // complete. Once the partition's actor has handled this empty message, it has, or never
+            // will.
             let _ = self.moving.replica.with_log(|_| ()).await;
             if self.moving.replica.log_dir() == self.moving.to {
                 return self.spec.table.end_move(&self.moving);
@@ -222,6 +227,7 @@ impl MoveTask {
         }
 
         loop {
+            // A turn is a permit to copy: only a few moves run at a time.
             let turn = tokio::select! {
                 // Poll the branches in a fixed order, so that a simulation can repeat a run.
                 biased;
@@ -232,6 +238,7 @@ impl MoveTask {
             let Ok(turn) = turn else { return };
             let old_dir = self.moving.replica.log_dir();
             match self.attempt(turn).await {
+                // `true`: the copy has replaced the log. `false`: the move was cancelled.
                 Ok(true) => return self.done(old_dir),
                 Ok(false) => return self.abandon().await,
                 // The copy has replaced the log already.
@@ -305,7 +312,8 @@ impl MoveTask {
         }
     }
 
-    /// Copies until the copy has all committed records. None if the move is cancelled.
+    /// Copies chunk after chunk, at the throttled rate, until the copy has all committed records of
+    /// `source`. Returns the copy, or `None` if the move is cancelled.
     async fn catch_up(
         &self,
         source: &Arc<PartitionView>,
@@ -315,13 +323,16 @@ impl MoveTask {
             if self.is_over() {
                 return Ok(None);
             }
-            if self.sleep_for_throttle().await {
+            // Long waits are divided, so that a cancellation is noticed.
+            let must_sleep_longer = self.sleep_for_throttle().await;
+            if must_sleep_longer {
                 continue;
             }
 
             let view = source.clone();
             let now = self.spec.clock.now();
             let truncations = copy.truncations;
+            // The copy moves to the blocking pool for one chunk, and comes back with the result.
             let copying = aside(move || {
                 let copied = future_log::copy(&mut copy, &view, now)?;
                 Ok((copied, copy))

@@ -1,4 +1,6 @@
-//! Erases all that was deleted from a topic, while `undo.purge.orders` names it, and finds what is left.
+//! Carries out `vltava undo --purge`. Vltava keeps deleted records for a while, so that a deletion
+//! can be undone. A purge *order* in `undo.purge.orders` names a topic and a time, and erases for
+//! good all that was deleted from the topic until then. This file also finds what is left.
 //!
 //! An order is repeated until it is taken back, so a broker that was down obeys it when it returns. It spares later
 //! deletions, which can still be undone.
@@ -17,6 +19,7 @@ use vltava_log::cleaner::{Candidate, has_deleted};
 use vltava_log::kept::Kind;
 use vltava_log::manager::{Discovered, LogManager};
 use vltava_log::names::{self, Directory};
+use vltava_log::view::PartitionView;
 use vltava_log::{Log, journal, partition_metadata, undo as files};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::error::Error;
@@ -26,7 +29,8 @@ use vltava_protocol::undo::Order;
 /// The longest search in the object store. The tool that asks must get its answer.
 const STORE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Carries out all orders once.
+/// Carries out all purge orders once: in the folders of each log directory, and then in the logs.
+/// Failures are only logged, since the orders are repeated.
 pub(super) async fn purge(spec: CleanerSpec) {
     let config = spec.config.load_full();
     for Order { topic, time } in
@@ -43,6 +47,7 @@ pub(super) async fn purge(spec: CleanerSpec) {
             }
         }
 
+        // Topics with records in an object store are left out here.
         let local_replicas = spec.table.filtered(|replica| {
             replica.name.topic == topic
                 && !replica.is_offline()
@@ -89,14 +94,15 @@ fn erase_folders(
     let disk = &**logs.files();
     for directory in logs.discover_in(log_dir)? {
         let Some(partition) = named_partition(&directory) else { continue };
+        // A directory's name may have only the beginning of a long topic name.
         if !topic.starts_with(&partition.topic) {
             continue;
         }
 
         let id = partition_metadata::read(disk, &directory.path).ok().flatten();
         let deletion = id.and_then(|id| undo::deleted(image, id));
-        // A long topic name is shortened in the directory's name. If nothing tells the whole name,
-        // the directory stays, and `find_traces` reports it.
+        // So look for the whole name in the metadata, and in the directory's note. If nothing tells
+        // it, the directory stays, and `find_traces` reports it.
         let belongs_to_topic = partition.topic == topic
             || deletion.as_ref().is_some_and(|(deleted, _)| deleted.name == topic)
             || matches!(files::read_note(disk, &directory.path), Ok(Some(note)) if note.topic == topic);
@@ -104,6 +110,7 @@ fn erase_folders(
             continue;
         }
 
+        // A topic that was deleted after the order keeps its directory, and can still be restored.
         let is_later = deletion.is_some_and(|(_, act)| act.time > time);
         let mut to_erase = match directory.kind {
             Directory::Stray(_) | Directory::Deleted(_) if !is_later => {
@@ -111,6 +118,7 @@ fn erase_folders(
             }
             _ => subfolders(logs, &directory.path)?,
         };
+        // An entry without a time is always erased: `None` is less than any `Some`.
         to_erase.retain(|(_, since)| *since <= Some(time));
         for (folder, _) in to_erase {
             logs.erase(log_dir, &folder)?;
@@ -132,13 +140,15 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
         if !files::folders(&**logs.files(), &log.dir())?.is_empty() {
             return Ok(false);
         }
+        // Remove the files of deleted segments at once, whatever their delay.
         log.remove_due(Millis::MAX)?;
         if has_deleted(log.view())? {
             log.erase_deleted(now)?;
         }
         has_deleted(log.view())
     };
-    if replica.with_log_blocking(erase).await?? {
+    let needs_rewrite = replica.with_log_blocking(erase).await??;
+    if needs_rewrite {
         let spec = spec.clone();
         let replica = replica.clone();
         let wanted = Arc::new(AtomicBool::new(true));
@@ -176,32 +186,17 @@ pub(super) fn find_traces(
         let replica = replicas
             .iter()
             .find(|replica| directory.kind == Directory::Partition(replica.name.clone()));
+        // Without an open log nothing is known about the directory, so all of it is reported.
         let Some(view) = replica.and_then(|replica| replica.open_view()) else {
             traces.push(directory.path.display().to_string());
             continue;
         };
 
-        // In this order: a segment leaves the view before its file is renamed.
-        if has_deleted(&view).unwrap_or(true) {
-            traces.push(format!(
-                "{}, before offset {}",
-                directory.path.display(),
-                view.log_start_offset()
-            ));
-        }
-        let first = view.segments().first().map(|first| first.base_offset());
-        let is_leftover = |name: &str| {
-            name.contains(".log.")
-                || names::offset(name, names::LOG).is_some_and(|base| Some(base) < first)
-        };
-        let leftovers = disk
-            .list(&directory.path)?
-            .into_iter()
-            .filter(|entry| entry.is_dir || is_leftover(&entry.name));
-        traces.extend(leftovers.map(|entry| directory.path.join(entry.name).display().to_string()));
-        disk.fsync_dir(&directory.path)?;
+        find_traces_in_log(logs, &directory.path, &view, &mut traces)?;
     }
 
+    // The disk's journal has copies of recent records. Erase its entries, and report the journal
+    // files that were kept apart from it.
     let dir = &logs.dirs()[log_dir];
     if let Some(journal) = dir.journal() {
         journal.renew()?;
@@ -212,6 +207,32 @@ pub(super) fn find_traces(
     // A power failure must not bring back what was found missing.
     disk.fsync_dir(dir.path())?;
     Ok(traces)
+}
+
+/// Adds to `traces` what may have deleted records in `dir`, the directory of the open log `view`:
+/// the beginning of its first segment, its subfolders, and the files of removed segments.
+fn find_traces_in_log(
+    logs: &LogManager,
+    dir: &Path,
+    view: &PartitionView,
+    traces: &mut Vec<String>,
+) -> io::Result<()> {
+    let disk = &**logs.files();
+    // Look at the view before the files: a segment leaves the view before its file is renamed.
+    if has_deleted(view).unwrap_or(true) {
+        traces.push(format!("{}, before offset {}", dir.display(), view.log_start_offset()));
+    }
+
+    let first_base = view.segments().first().map(|first| first.base_offset());
+    for entry in disk.list(dir)? {
+        let is_leftover = entry.is_dir
+            || entry.name.contains(".log.")
+            || names::offset(&entry.name, names::LOG).is_some_and(|base| Some(base) < first_base);
+        if is_leftover {
+            traces.push(dir.join(entry.name).display().to_string());
+        }
+    }
+    disk.fsync_dir(dir)
 }
 
 /// Returns the reason why the object store may have records of a topic, or `None` if it has none.

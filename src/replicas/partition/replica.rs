@@ -104,8 +104,11 @@ impl Replica {
             id,
             log_dir: AtomicUsize::new(0),
             devices,
+
+            // The manager sets the leadership from the metadata.
             leader: AtomicI32::new(NONE),
             last_leader: Mutex::new((NONE, NONE)),
+
             open: AtomicBool::new(false),
             checkpointed: AtomicI64::new(-1),
             settings: ArcSwap::from_pointee(settings),
@@ -113,10 +116,13 @@ impl Replica {
             actor: Handle::default(),
             inbox: Inbox::default(),
             handover: Mutex::default(),
+
             machine: Mutex::default(),
             is_alone: AtomicBool::new(true),
             commit_due: Arc::default(),
             is_published: AtomicBool::new(false),
+
+            // No reader or writer has met any trouble yet.
             damage: Mutex::default(),
             resigns_from: Mutex::new(Millis::MIN),
             status: Mutex::default(),
@@ -469,8 +475,10 @@ impl Replica {
     pub async fn read_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
         let view = self.view().await?;
         let up_to = view.log_end_offset();
-        let read = move || Ok::<_, Error>(view.read(from, max_bytes, true, up_to)?.to_vec()?);
-        let read = self.device().run(read).await?;
+        let read = self
+            .device()
+            .run(move || Ok::<_, Error>(view.read(from, max_bytes, true, up_to)?.to_vec()?))
+            .await?;
         read.map(Bytes::from).map_err(|error| match &error {
             Error::Io(_) => {
                 tracing::error!(partition = %self.name, %error, "the log cannot be read");

@@ -83,9 +83,12 @@ impl Reporter {
         let me = self.node_id;
         let logs = &*self.logs;
         let status = replica.status();
+        // `named` is the directory id in the metadata, and `own` that of the replica's real
+        // directory.
         let named = partition.and_then(|partition| partition.directory(me)).unwrap_or(Uuid::ZERO);
         let own = own_directory(&self.table, logs, replica);
-        // Nearly all comparisons end here, before the facts that cost more to gather.
+        // Nearly all calls are routine comparisons of a healthy replica with the metadata. They end
+        // here, before the inputs of the full decision are gathered.
         if status == Status::Serving && occasion == Occasion::Comparison && own == Some(named) {
             return None;
         }
@@ -127,8 +130,8 @@ impl PartitionManager {
     pub(super) fn report_directories(&mut self, image: &Image) {
         let table = &self.spec.table;
         // Only these, or a move, can make a replica's directory differ from unchanged metadata.
-        let may_differ = |replica: &Replica| replica.status() != Status::Serving;
-        let mut agrees = table.move_count() == 0 && table.filtered(may_differ).is_empty();
+        let mut agrees = table.move_count() == 0
+            && table.filtered(|replica| replica.status() != Status::Serving).is_empty();
         if agrees && self.agreed.as_ref().is_some_and(|topics| topics.is_same(&image.topics)) {
             return;
         }

@@ -88,10 +88,15 @@ impl ReplicaSettings {
         now: Millis,
     ) -> records::Options<'a> {
         let config = &self.config;
+        // The limits on unpacked sizes guard against decompression bombs.
         let max_record_bytes = match config.max_decompressed_message_bytes {
             DECOMPRESSED_DEFAULT => scaled_bytes(config.max_message_bytes, RECORD_RATIO_MAX),
             chosen => scaled_bytes(chosen, 1),
         };
+        // A batch must be able to hold the largest record, with room for its other content.
+        let max_unpacked_bytes = scaled_bytes(config.max_message_bytes, BATCH_RATIO_MAX)
+            .max(max_record_bytes.saturating_add(scaled_bytes(config.max_message_bytes, 1)));
+
         records::Options {
             compression: compression_target(config.compression),
             timestamp_type: match config.message_timestamp_type {
@@ -104,8 +109,7 @@ impl ReplicaSettings {
             segment_bytes: config.segment_bytes,
             compacted: config.compact,
             depth: records::Depth::Records,
-            max_unpacked_bytes: scaled_bytes(config.max_message_bytes, BATCH_RATIO_MAX)
-                .max(max_record_bytes.saturating_add(scaled_bytes(config.max_message_bytes, 1))),
+            max_unpacked_bytes,
             max_record_bytes,
             ..records::Options::new(topic, partition, now)
         }
@@ -198,9 +202,13 @@ fn compression_target(compression: Compression) -> records::Target {
     }
 }
 
+/// The value of a size setting. A negative one counts as 0.
+fn unsigned(value: i32) -> u32 {
+    u32::try_from(value).unwrap_or(0)
+}
+
 /// Extracts the settings that the log needs from a topic's configuration.
 fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
-    let unsigned = |value: i32| u32::try_from(value).unwrap_or(0);
     let (local_retention_ms, local_retention_bytes) = config.local_retention();
     // A broker's default may make a tiered topic compacted. Its remote segments stay readable.
     let is_copying = !config.remote.copy_disable && !config.compact;
@@ -232,6 +240,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         preallocate: config.preallocate,
         log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
         timestamp_after_max_ms: match config.message_timestamp_type {
+            // The broker sets the timestamps, so none lies in the future.
             TimestampType::LogAppendTime => 0,
             _ => config.message_timestamp_after_max_ms,
         },
@@ -240,6 +249,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         encryption_off: config.encryption_off,
         tier: config.remote.enable.then_some(tier),
         diskless: config.diskless,
+        // `PartitionManager::topic_settings` sets this, and `keeps_last_batch`, from the metadata.
         undo: None,
     }
 }

@@ -105,9 +105,12 @@ impl PartitionManager {
     }
 }
 
-/// Opens the log of a replica. First it brings back the records of a restored topic, or a stray
-/// directory. Afterwards it sets aside the records that the replica must not serve. Waits for the
-/// disk.
+/// Opens the log of a replica, and repairs what an earlier run or an operator has left. Waits for
+/// the disk.
+///
+/// A new replica may first get an old log: the one that `vltava undo` has kept of a deleted topic
+/// that is being restored, or a stray, which is a directory that was set aside earlier. After the
+/// opening, records that the replica must not serve are moved to a folder beside the log.
 fn open_log(
     logs: &Arc<LogManager>,
     undo: &Undo,
@@ -116,12 +119,16 @@ fn open_log(
 ) -> Result<Log, Error> {
     let is_first_opening = replica.shared_view().segments().is_empty();
     let restored = undo.restore(replica)?;
-    // Only leaders write notes, and the directory that this one replaces may have been a leader's.
+    // A coordinator's leader writes notes for `vltava undo` into its directory. If that directory
+    // is missing although the partition has had earlier leaders, such notes may be lost.
     let lacks_notes = super::undo::has_notes(&undo.config.load(), replica)
         && replica.leader_epoch() > 0
         && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
+    // An adopted log comes from elsewhere, and has no high watermark in the checkpoints.
     let is_adopted = take_stray(undo, replica)?
         || (is_first_opening && logs.is_unlisted(replica.log_dir(), &replica.name));
+    // An abandoned log belongs to a history of the metadata that an operator has given up, so its
+    // leader epochs may rightly be ahead of the current metadata.
     let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
     if !is_abandoned {
         check_epoch(logs, replica)?;
@@ -141,6 +148,7 @@ fn open_log(
     };
 
     if let Some(note) = &restored {
+        // The restored log's start counts as ordered by a command, so that followers adopt it.
         log.delete_records(log.log_start_offset())?;
         logs.finish_restored(
             (replica.log_dir(), &mut log),
@@ -174,9 +182,11 @@ fn open_log(
 fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
     let settings = replica.settings();
     // A mirror has a gap where its source had deleted records.
-    let own_from = settings.mirrored_ends.as_ref().and_then(|ends| ends.get(&replica.id.partition));
-    let is_own = |gap: &Offset| !settings.is_mirrored && own_from.is_none_or(|from| gap >= from);
-    let Some(gap) = log.lost_tail().filter(is_own) else { return Ok(()) };
+    let mirrored_end =
+        settings.mirrored_ends.as_ref().and_then(|ends| ends.get(&replica.id.partition));
+    let is_lost =
+        |gap: &Offset| !settings.is_mirrored && mirrored_end.is_none_or(|from| gap >= from);
+    let Some(gap) = log.lost_tail().filter(is_lost) else { return Ok(()) };
 
     match replica
         .history()

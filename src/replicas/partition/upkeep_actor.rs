@@ -111,9 +111,11 @@ impl Upkeep {
                 Task::StartOffsets => self.checkpoint(LOG_START_OFFSETS),
                 Task::HighWatermarks => self.checkpoint(HIGH_WATERMARKS),
                 Task::MasterKeys => {
+                    // Reload the master keys in the background. Nobody waits for the result.
                     let keys = self.spec.logs.master_keys().clone();
                     drop(spawn_blocking(move || keys.look()));
                 }
+                // The other tasks concern each log, and are left to the next round.
                 other => {
                     self.pending.insert(other);
                 }
@@ -156,13 +158,16 @@ impl Upkeep {
             .collect()
     }
 
-    /// Sets the offsets of open logs, and writes the checkpoint `name`. No replica leaves the table meanwhile, because
-    /// the manager runs on this thread.
+    /// Gives the log manager the current offsets of all open logs, and writes the checkpoint file
+    /// `name` in each log directory. No replica leaves the table meanwhile, because the manager
+    /// runs on this thread.
     fn checkpoint(&self, name: &'static str) {
         // High watermarks are checkpointed every few seconds, so skip logs whose high watermark has not moved.
-        let is_due =
-            |replica: &Replica| name != HIGH_WATERMARKS || replica.take_high_watermark_change();
-        for replica in self.spec.table.filtered(is_due) {
+        let replicas = self
+            .spec
+            .table
+            .filtered(|replica| name != HIGH_WATERMARKS || replica.take_high_watermark_change());
+        for replica in replicas {
             let Some(view) = replica.open_view() else { continue };
             let log_dir = replica.log_dir();
             self.spec.logs.note(log_dir, &replica.name, || view.offsets());
@@ -177,8 +182,9 @@ impl Upkeep {
                 logs.write_checkpoint(log_dir, name);
                 // If no log is compacted, nothing else removes deleted logs from the cleaner's checkpoint.
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
-                // Renew the journal, so that recovery points move on, and no deleted record stays
-                // in an idle one.
+                // The disk's journal has copies of recent records. Sync their segments and empty
+                // it, so that recovery points move on, and no deleted record stays in an idle
+                // journal.
                 let journal = logs.dirs()[log_dir].journal();
                 if let Some(journal) = journal
                     && name == RECOVERY_POINTS
@@ -192,14 +198,15 @@ impl Upkeep {
 
     /// Begins an upkeep pass over all partitions, unless one is running or no work is due.
     fn begin_round(&mut self, now: Millis, ctx: &mut Context<Self>) {
-        let is_due = |due: &Millis| *due <= now;
-        if self.running || (self.pending.is_empty() && !self.removals.values().any(is_due)) {
+        let has_due_removals = self.removals.values().any(|time| *time <= now);
+        if self.running || (self.pending.is_empty() && !has_due_removals) {
             return;
         }
 
         let tasks = std::mem::take(&mut self.pending);
+        // The partitions with deleted files whose `file.delete.delay.ms` has passed.
         let due: BTreeSet<_> =
-            self.removals.iter().filter(|(_, due)| is_due(due)).map(|(id, _)| *id).collect();
+            self.removals.iter().filter(|(_, time)| **time <= now).map(|(id, _)| *id).collect();
         self.removals.retain(|id, _| !due.contains(id));
         if tasks.contains(&Task::Retention) {
             for log_dir in 0..self.spec.logs.dirs().len() {
@@ -208,6 +215,7 @@ impl Upkeep {
         }
 
         self.running = true;
+        // Show in the actor's status what this round does.
         let mut names: Vec<_> = tasks.iter().map(|task| task.name()).collect();
         if !due.is_empty() {
             names.push("removal of deleted partitions");
@@ -311,8 +319,10 @@ impl Round {
                 let result = task::spawn(async move { round.maintain(&maintained).await }).await;
                 result.unwrap_or(Err(ErrorCode::UnknownServerError))
             });
+            // From the outside in, the errors are a timeout, a stuck disk, and a failure of the
+            // work.
             match tokio::time::timeout(TIME_LIMIT, maintenance).await {
-                // A stuck disk has already been reported.
+                // Success, or a stuck disk, which has already been reported.
                 Ok(Ok(Ok(())) | Err(_)) => {}
                 // A full directory gets upkeep every second, and a log that does not open was already reported.
                 Ok(Ok(Err(_))) if self.full.contains(&replica.log_dir()) => {}
@@ -368,6 +378,8 @@ impl Round {
             measure_segments(replica).await?;
         }
 
+        // Retention goes by a time that other nodes confirm, since this node's clock may be wrong.
+        // `None` pauses it, which a full disk overrides.
         let deletions = self.spec.table.deletions();
         let as_of = if needs_room || !deletions.is_paused() {
             Some(deletions.confirmed_time(&self.spec.clock))
@@ -395,7 +407,8 @@ impl Round {
         }
 
         if let Some(task) = upkeep.keys.transpose() {
-            let done = spawn_blocking(move || task.and_then(|task| task.run()));
+            // The log of an encrypted topic has keys of its own, which need an update.
+            let done = spawn_blocking(move || task?.run());
             if let Ok(Err(error)) = done.await {
                 tracing::warn!(partition = %replica.name, %error, "cannot update the log's data keys; will retry");
             }
@@ -447,6 +460,7 @@ async fn flush(
             tracing::error!(partition = %replica.name, %error, "the log cannot be synced");
             replica.with_log(Log::fail).await
         }
+        // The sync has panicked.
         Err(_) => Err(ErrorCode::UnknownServerError),
     }
 }
@@ -469,8 +483,11 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
     measuring.await.map_err(|_| ErrorCode::UnknownServerError)
 }
 
-/// Runs the upkeep tasks on one log, inside the partition's actor. Ages count `as_of` that time; without one,
-/// deletions are paused.
+/// Runs the upkeep `tasks` on one log, inside the partition's actor, and prepares the work that
+/// must wait for the disk.
+///
+/// Retention and the expiry of producers go by the time `as_of`, which is `None` while deletions
+/// are paused. `needs_room` means that the disk is full, so that space is freed without delay.
 fn maintain_log(
     log: &mut Log,
     tasks: &BTreeSet<Task>,
@@ -496,11 +513,13 @@ fn maintain_log(
     }
 
     let keys = if tasks.contains(&Task::Retention) { log.prepare_keys() } else { Ok(None) };
+    // The files of deleted segments whose delay has passed; on a full disk, all of them.
     let remove = log.take_due(if needs_room { Millis::MAX } else { now });
     let flush = if tasks.contains(&Task::Flush) && log.is_flush_due(now) {
         log.prepare_flush(log.log_end_offset())
     } else if tasks.contains(&Task::Sealed) || log.view().is_tiered() {
-        // An uploaded segment is deleted locally only when it is synced.
+        // Sync the closed ("sealed") segments. An uploaded segment is deleted locally only when it
+        // is synced.
         log.prepare_flush_sealed()
     } else {
         Ok(None)

@@ -17,11 +17,14 @@ use vltava_protocol::wire::stored::remote_log::{
 /// Kafka's number for a partition whose remote segments are all deleted.
 const PARTITION_DELETED: i8 = 2;
 
+/// Java's hash of a `long`: the exclusive or of its halves.
+const fn hash_long(long: u64) -> i32 {
+    (long ^ (long >> 32)) as i32
+}
+
 /// The partition of `__remote_log_metadata`, out of `partitions`, with the records about the partition `id`.
 pub(super) fn metadata_partition(id: &TopicIdPartition, partitions: u32) -> PartitionId {
     let bits = u128::from_be_bytes(*id.topic_id.as_bytes());
-    // Java's hash of a long is the exclusive or of its halves.
-    let hash_long = |long: u64| (long ^ long >> 32) as i32;
     let parts = [hash_long(bits as u64), hash_long((bits >> 64) as u64), id.partition];
     let hash = parts.into_iter().fold(1i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
     partition_of(&hash.to_be_bytes(), partitions) as PartitionId
@@ -61,6 +64,7 @@ impl Catalog {
         self.next_offset = offset + 1;
         match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
+                // A new segment must begin in the state `Started`.
                 if record.remote_log_segment_state == RemoteSegmentState::Started as i8 {
                     self.restore(record);
                 }
@@ -68,6 +72,7 @@ impl Catalog {
             RemoteLogRecord::RemoteLogSegmentMetadataUpdate(update) => {
                 let id = partition_id(&update.remote_log_segment_id.topic_id_partition);
                 let state = RemoteSegmentState::from_code(update.remote_log_segment_state);
+                // Ignore an update of an unknown partition, or to an unknown state.
                 let Some((segments, state)) = self.partitions.get_mut(&id).zip(state) else {
                     return;
                 };
@@ -75,6 +80,7 @@ impl Catalog {
                     segment.changed_at = update.event_timestamp_ms;
                     segment.set_custom_metadata(update.custom_metadata.as_deref());
                 });
+                // The update may have removed the partition's last segment.
                 if segments.iter().len() == 0 {
                     self.partitions.remove(&id);
                 }

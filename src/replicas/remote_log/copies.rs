@@ -103,10 +103,9 @@ impl RemoteSegments {
     fn reaching(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
         let lowest = offset.saturating_sub(self.span_max);
         let first = self.segments.partition_point(|segment| segment.start_offset < lowest);
-        let reaches = move |segment: &&RemoteSegment| {
+        self.segments.range(first..).filter(move |segment| {
             segment.state == RemoteSegmentState::Finished && segment.end_offset >= offset
-        };
-        self.segments.range(first..).filter(reaches)
+        })
     }
 
     /// The finished remote segments with a record at `offset`, of whichever leader.
@@ -117,14 +116,15 @@ impl RemoteSegments {
     /// The finished remote segment that has `offset` in this leader epoch; of several, the one that has most of the
     /// epoch.
     pub(crate) fn find(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&RemoteSegment> {
-        let reach = |segment: &RemoteSegment| {
-            let run = segment
-                .runs()
-                .find(|(run_epoch, offsets)| *run_epoch == epoch && offsets.contains(&offset));
-            run.map(|(_, offsets)| (offsets.end, segment.last_epoch()))
-        };
-        let candidates = self.around(offset).filter_map(|segment| Some((reach(segment)?, segment)));
-        candidates.max_by_key(|(reach, _)| *reach).map(|(_, segment)| segment)
+        self.around(offset)
+            .filter_map(|segment| {
+                let (_, offsets) = segment.runs().find(|(run_epoch, offsets)| {
+                    *run_epoch == epoch && offsets.contains(&offset)
+                })?;
+                Some((segment, offsets.end))
+            })
+            .max_by_key(|(segment, epoch_end)| (*epoch_end, segment.last_epoch()))
+            .map(|(segment, _)| segment)
     }
 
     /// Returns the finished remote segment after which a follower begins, if it wants the leader's
@@ -132,9 +132,13 @@ impl RemoteSegments {
     /// has the leader epoch `epoch_before`. The wanted epoch ends at `epoch_end` in the leader's
     /// log.
     ///
-    /// After an unclean election a remote segment may continue with records that the leader lacks. A follower that
-    /// begins after it is truncated, and must begin again. A segment that ends right before `at` has no such records,
-    /// so it is preferred. Of the others, one in which that epoch ends elsewhere comes last.
+    /// After an unclean election a remote segment may continue with records that the leader lacks.
+    /// A follower that begins after it is truncated, and must begin again. So the order of
+    /// preference is:
+    ///
+    /// 1. A segment that ends right before the wanted offset, and so has no such records.
+    /// 2. A segment in which the wanted epoch ends as it does in the leader's log.
+    /// 3. The segment that has most of the epoch at that offset.
     pub(crate) fn for_follower(
         &self,
         wanted: EpochEntry,
@@ -146,12 +150,14 @@ impl RemoteSegments {
             segment.end_offset == last
                 && segment.runs().last().is_some_and(|(epoch, _)| epoch == epoch_before)
         };
+        // If the wanted offset begins a new epoch, the segment must show that epoch there too.
         let may_agree = |segment: &&RemoteSegment| {
             epoch_before == wanted.epoch || segment.epochs().any(|entry| entry == wanted)
         };
         let ends_epoch_like_leader = |segment: &&RemoteSegment| {
             let run = segment.runs().find(|(epoch, _)| *epoch == wanted.epoch);
             run.zip(epoch_end).is_some_and(|((_, offsets), end)| {
+                // A "run" is the offsets of one epoch. The last one may go on in the next segment.
                 let is_last_run = offsets.end > segment.end_offset;
                 offsets.contains(&wanted.start_offset)
                     && (offsets.end == end || (is_last_run && offsets.end < end))
@@ -215,11 +221,13 @@ impl RemoteSegments {
     pub fn copied_until(&self, offsets: Range<Offset>, epochs: &Epochs) -> Offset {
         let mut until = offsets.start;
         loop {
-            let is_whole = |segment: &&RemoteSegment| {
-                segment.end_offset < offsets.end
-                    && segment.agrees_until(until, epochs) > segment.end_offset
-            };
-            match self.around(until).filter(is_whole).map(|segment| segment.end_offset).max() {
+            let furthest_end = self
+                .around(until)
+                .filter(|segment| segment.end_offset < offsets.end)
+                .filter(|segment| segment.agrees_until(until, epochs) > segment.end_offset)
+                .map(|segment| segment.end_offset)
+                .max();
+            match furthest_end {
                 Some(end) => until = end + 1,
                 None => return until,
             }

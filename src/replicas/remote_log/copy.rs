@@ -198,11 +198,15 @@ impl RemoteSegment {
         (topic, id): (&str, TopicIdPartition),
         broker_id: NodeId,
     ) -> RemoteLogSegmentMetadataRecord {
-        let entry = |entry: EpochEntry| SegmentLeaderEpochEntry {
-            leader_epoch: entry.epoch,
-            offset: entry.start_offset,
-            ..Default::default()
-        };
+        let segment_leader_epochs = self
+            .epochs()
+            .map(|entry| SegmentLeaderEpochEntry {
+                leader_epoch: entry.epoch,
+                offset: entry.start_offset,
+                ..Default::default()
+            })
+            .collect();
+
         RemoteLogSegmentMetadataRecord {
             remote_log_segment_id: self.segment_id(topic, id),
             start_offset: self.start_offset,
@@ -210,7 +214,7 @@ impl RemoteSegment {
             broker_id,
             max_timestamp_ms: self.max_timestamp,
             event_timestamp_ms: self.changed_at,
-            segment_leader_epochs: self.epochs().map(entry).collect(),
+            segment_leader_epochs,
             segment_size_in_bytes: i32::try_from(self.size).unwrap_or(i32::MAX),
             custom_metadata: self.custom_metadata().cloned(),
             remote_log_segment_state: self.state as i8,

@@ -69,10 +69,10 @@ fn correct_by_markers(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn
         if !marker.aborted {
             by_marker_offset.remove(&offset);
         } else if let Some(first_offset) = first {
-            let covers = |entry: &AbortedTxn| {
+            let is_listed = by_marker_offset.get(&offset).is_some_and(|entry| {
                 entry.producer_id == producer_id && entry.first_offset <= first_offset
-            };
-            if !by_marker_offset.get(&offset).is_some_and(covers) {
+            });
+            if !is_listed {
                 let entry = AbortedTxn {
                     producer_id,
                     first_offset,
@@ -105,21 +105,22 @@ impl Remote {
         Ok(correct_by_markers(self.search_indexes(wanted, from).await?, batches))
     }
 
-    /// Returns the aborted transactions among the `wanted` batches, according to the indexes of the
-    /// remote segments and then of the local ones. The search goes on past the batches until all
+    /// Returns the aborted transactions among the `fetched` batches, which were read for the offset
+    /// `from`. It searches the indexes of the remote segments, and then those of the local ones. A
+    /// transaction is listed where its marker is, so the search goes on past the batches until all
     /// their transactions have ended.
     async fn search_indexes(
         &self,
-        wanted: TransactionalRange,
+        fetched: TransactionalRange,
         from: Offset,
     ) -> Result<Vec<AbortedTxn>, Error> {
         let mut aborted = Vec::new();
         // All markers below this offset are known. The first batch may begin before the log does.
-        let mut next = wanted.from.max(from);
-        while !wanted.are_ended || next < wanted.to {
+        let mut next = fetched.from.max(from);
+        while !fetched.are_ended || next < fetched.to {
             if next >= self.view.local_start_offset() {
                 let view = self.view.clone();
-                let local = aside(move || view.aborted_transactions(next, wanted.to)).await?;
+                let local = aside(move || view.aborted_transactions(next, fetched.to)).await?;
                 // Trust the local result only if no local segment was deleted during the search.
                 if next >= self.view.local_start_offset() {
                     aborted.extend(local);
@@ -127,6 +128,8 @@ impl Remote {
                 }
             }
 
+            // Skip the remote segments without aborted transactions. A piece is the part of a
+            // remote segment that belongs to this log's history.
             let (piece, from) = match self.next_with_aborted(next)? {
                 NextIndex::Remote { piece, from } => (piece, from),
                 NextIndex::Local { from } => {
@@ -134,7 +137,7 @@ impl Remote {
                     continue;
                 }
             };
-            if wanted.are_ended && from >= wanted.to {
+            if fetched.are_ended && from >= fetched.to {
                 break;
             }
 
@@ -142,11 +145,11 @@ impl Remote {
             for entry in
                 entries.iter().filter(|entry| (from..piece.until).contains(&entry.last_offset))
             {
-                if wanted.overlaps(entry) {
+                if fetched.overlaps(entry) {
                     aborted.push(*entry);
                 }
                 // No transaction of the batches was still open at this marker.
-                if entry.last_stable_offset >= wanted.to {
+                if entry.last_stable_offset >= fetched.to {
                     return Ok(aborted);
                 }
             }
@@ -163,7 +166,8 @@ impl Remote {
         let epochs = self.view.epochs();
         let mut next = from;
         for (segment, offsets) in segments.chain(from, &epochs) {
-            // After a missing remote segment, it is unknown whether a transaction was aborted.
+            // Stop at the local segments, and at a hole among the remote ones: after that it is
+            // unknown whether a transaction was aborted.
             if next >= local_start || offsets.start > next {
                 break;
             }
@@ -179,6 +183,7 @@ impl Remote {
         if next >= local_start {
             Ok(NextIndex::Local { from: next })
         } else if self.view.highest_remote_offset().is_none() {
+            // The remote log metadata is not loaded yet, so the segment may well exist.
             Err(not_ready())
         } else {
             Err(super::missing_copy(next))

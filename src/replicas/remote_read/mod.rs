@@ -94,11 +94,12 @@ impl Remote {
         self.tier.copies(&self.replica.id).ok_or_else(not_ready)
     }
 
-    /// Finds the remote segment with the log's record at `offset`. If there is none, the error
-    /// tells the reader whether the records are gone or it should try again.
+    /// Finds the remote segment with the log's record at `offset`, and returns the piece of it that
+    /// matches the log's leader epochs. If there is none, the error tells the reader whether the
+    /// records are gone or it should try again.
     fn piece(&self, offset: Offset) -> Result<Piece, Error> {
         // Read before the epochs: they are complete once the highest remote offset is known.
-        let is_known = self.view.highest_remote_offset().is_some();
+        let is_metadata_loaded = self.view.highest_remote_offset().is_some();
         let segments = self.copies()?;
         let epochs = self.view.epochs();
         match segments.at(offset, &epochs) {
@@ -107,11 +108,12 @@ impl Remote {
             }
             // A follower may learn of a deletion before it learns of the new log start.
             None if !self.replica.leads() => Err(ErrorCode::NotLeaderOrFollower.into()),
-            None if !is_known => Err(not_ready()),
+            None if !is_metadata_loaded => Err(not_ready()),
             None => {
                 let first = segments.chain(self.view.log_start_offset(), &epochs).next();
-                // At a hole among the remote segments, a consumer that resets would skip all later records, or read the
-                // earlier ones again and again.
+                // If an earlier remote segment exists, this is a hole among them. A consumer must
+                // not reset its offset there: it would skip all later records, or read the earlier
+                // ones again and again.
                 let code = if first.is_some_and(|(_, offsets)| offsets.start < offset) {
                     ErrorCode::KafkaStorageError
                 } else {

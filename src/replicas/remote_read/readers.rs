@@ -227,11 +227,13 @@ impl Readers {
         }
         let admitted = self.admit(tier).ok_or(FULL_MS)?;
 
+        // Reserve memory for the result, and register the read so that later requests find it.
         let reserved_bytes = order.max_bytes.max(RESERVED_BYTES_MIN);
         let (sender, outcome) = watch::channel(None);
         let mut state = self.state.lock();
         if state.reserved_bytes + reserved_bytes > RESERVED_BYTES_MAX {
-            // Results that nobody has taken must not hold up new reads. Their chunks are in the cache.
+            // Drop the results that nobody has taken, so that the next attempt finds room. Their
+            // chunks are still in the cache.
             state.reads.retain(|_, (_, outcome)| outcome.borrow().is_none());
             drop(state);
             return Err(FULL_MS);

@@ -83,8 +83,9 @@ impl Remote {
         reading.await.map_err(|error: Error| self.error_code(from, &error))
     }
 
-    /// The batches of [`Remote::read`]. If the remote segments have no record from `from` on, they
-    /// come from the local log.
+    /// Reads whole batches from the one that has the offset `from`, below `up_to`: at least one if
+    /// there is any, otherwise at most `max_bytes`. They all come from one remote segment, or from
+    /// the local log if the remote segments have no record from `from` on.
     pub(crate) async fn batches(
         &self,
         (mut from, up_to): (Offset, Offset),
@@ -103,6 +104,7 @@ impl Remote {
                 continue;
             }
 
+            // The search has reached the local log.
             if !self.replica.is_diskless() {
                 let view = self.view.clone();
                 return aside(move || {
@@ -110,7 +112,8 @@ impl Remote {
                 })
                 .await;
             }
-            // Read diskless objects only if no remote segment has the offset: otherwise they may be gone.
+            // The local log of a diskless topic only refers to shared objects. Read those only if
+            // no remote segment has the offset, since they may be gone otherwise.
             if self.piece(from).is_err() {
                 return self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await;
             }
@@ -135,7 +138,9 @@ impl Remote {
         }
     }
 
-    /// One attempt of [`Remote::batches_in`]: locates the batches, downloads them and checks them.
+    /// Reads the batches of one remote segment from the one that has the offset `from`, below
+    /// `up_to`: at least one, otherwise at most `max_bytes`. Locates them, downloads them and
+    /// verifies their checksums. Makes one attempt; the caller retries after damage.
     async fn try_batches(
         &self,
         piece: &Piece,
@@ -146,9 +151,11 @@ impl Remote {
             self.locate(piece, from).await?;
         // The bytes before the wanted batch, which are only checked.
         let skipped = usize::try_from(wanted_position - position).unwrap_or(usize::MAX);
+        let bytes_to_segment_end =
+            usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX);
         let len = skipped
             .saturating_add(max_bytes.max(wanted_size) + BatchHeader::SIZE)
-            .min(usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX));
+            .min(bytes_to_segment_end);
 
         let parts =
             self.tier.storage.read_parts(&piece.key, position, len).await.map_err(store_error)?;
@@ -160,6 +167,7 @@ impl Remote {
             self.prefetch(piece.until);
         }
 
+        // Checking many bytes takes long, and then runs on the blocking pool.
         let is_small = len <= CHECKED_HERE_MAX;
         let piece = piece.clone();
         let check = move || {
@@ -167,15 +175,18 @@ impl Remote {
                 [only] => only.clone(),
                 all => Bytes::from(all.concat()),
             };
-            let checked = check_batches(&bytes, lowest..piece.offsets.end, end >= piece.size);
+            let is_segment_end = end >= piece.size;
+            let checked = check_batches(&bytes, lowest..piece.offsets.end, is_segment_end);
             if checked.len < skipped + wanted_size {
                 return Err(piece.damaged(checked.damage.unwrap_or_else(|| "cut short".into())));
             }
 
             // Damage after the first batch is left to the next read.
             let intact = bytes.slice(skipped..checked.len);
-            let len = fitting_len(&intact, up_to, max_bytes, true);
-            if parts.len() > 1 && len >= bytes.len() / 8 * 7 {
+            let at_least_one_batch = true;
+            let len = fitting_len(&intact, up_to, max_bytes, at_least_one_batch);
+            let uses_most_bytes = len >= bytes.len() / 8 * 7;
+            if parts.len() > 1 && uses_most_bytes {
                 // Joining the downloaded chunks has already copied the bytes, so a slice pins no cache chunk.
                 return Ok(intact.slice(..len));
             }
@@ -223,13 +234,14 @@ impl Remote {
         self.walk(piece, 0, from).await
     }
 
-    /// Walks over the batch headers from `position` on, up to the first batch that ends at `from`
-    /// or later.
+    /// Walks over the batch headers from the byte `position` on, up to the first batch that ends at
+    /// the offset `from` or later. Returns the bytes that must be checked to read that batch.
     async fn walk(&self, piece: &Piece, mut position: u64, from: Offset) -> Result<Span, Error> {
         let allowed = usize::try_from(self.replica.settings().config.max_message_bytes);
         let size_max = allowed.unwrap_or(0).max(BATCH_BYTES_MAX);
         let mut before: Option<Place> = None;
 
+        // Download a few kilobytes at a time, and hop from header to header within them.
         while position < piece.size {
             let bytes = self.bytes(piece, position, HEADERS_BYTES).await?;
             let mut consumed = 0;
@@ -239,11 +251,14 @@ impl Remote {
                 let place =
                     Place::behind(before, piece.offsets.start, position + consumed as u64, header);
                 let last = header.base_offset.saturating_add(header.last_offset_delta.into());
+
+                // No checksum is verified here, so only reject what cannot be true.
                 if !piece.offsets.contains(&last) || header.size_in_bytes() > size_max {
                     return Err(
                         piece.damaged(format!("invalid batch header at byte {}", place.position))
                     );
                 }
+
                 if last >= from {
                     return Ok(span_to_check(
                         piece.offsets.start,
@@ -255,11 +270,14 @@ impl Remote {
                 before = Some(place);
                 consumed += header.size_in_bytes();
             }
+
             if consumed == 0 {
                 return Err(piece.damaged("it ends within a header"));
             }
             position += consumed as u64;
         }
+
+        // The segment has no batch from `from` on.
         Ok(span_to_check(piece.offsets.start, before, position, None))
     }
 }

@@ -92,10 +92,11 @@ impl Remote {
     /// the remote segments. Fails with `OPERATION_NOT_ATTEMPTED` if the log declines to begin or to
     /// finish the repair.
     async fn repair(&self, offset: Offset) -> Result<(), Error> {
-        let not_attempted = || Error::from(ErrorCode::OperationNotAttempted);
         let begun = self.replica.with_log_blocking(move |log| log.begin_repair(offset)).await??;
-        let mut repairing = begun.ok_or_else(not_attempted)?;
+        let mut repairing = begun.ok_or(ErrorCode::OperationNotAttempted)?;
 
+        // Each step takes the fetched records, copies the intact local batches after them, and
+        // names the next offset that it cannot read locally.
         let mut records = Bytes::new();
         let mut last_asked = None;
         loop {
@@ -104,7 +105,9 @@ impl Remote {
                 aside(move || repairing.advance(&records).map(|needed| (repairing, needed)))
                     .await?;
             let Some(from) = needed else { break };
-            if last_asked.replace(from) == Some(from) {
+            let has_made_no_progress = last_asked == Some(from);
+            last_asked = Some(from);
+            if has_made_no_progress {
                 return Err(Error::Corrupt(format!(
                     "the remote segment has no batch at the offset {from}"
                 )));
@@ -114,8 +117,10 @@ impl Remote {
         }
 
         let now = self.tier.clock.now();
-        let finish = move |log: &mut Log| log.finish_repair(repairing, now);
-        let is_finished = self.replica.with_log_blocking(finish).await??;
-        if is_finished { Ok(()) } else { Err(not_attempted()) }
+        let is_finished = self
+            .replica
+            .with_log_blocking(move |log: &mut Log| log.finish_repair(repairing, now))
+            .await??;
+        if is_finished { Ok(()) } else { Err(ErrorCode::OperationNotAttempted.into()) }
     }
 }

@@ -30,6 +30,7 @@ pub async fn first_since(
     // All records below this offset are older than `timestamp`.
     let mut next = 0;
     loop {
+        // Search the remote segments one by one, until `next` has reached the local log.
         next = view.log_start_offset().max(next);
         if next < view.local_start_offset() && replica.is_tiered() {
             let remote = Remote::new(table, replica, view)?;
@@ -48,6 +49,8 @@ pub async fn first_since(
         // Trust the local result only if no local segment was deleted during the search.
         if !replica.is_tiered() || next.max(view.log_start_offset()) >= view.local_start_offset() {
             return match found.map_err(|error| failed(&error))? {
+                // The log of a diskless topic has only the batch's header. Its records are in a
+                // store.
                 Some(batch) if replica.is_diskless() => {
                     let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
                     diskless.find_record(view, batch, timestamp).await
@@ -59,7 +62,9 @@ pub async fn first_since(
 }
 
 impl Remote {
-    /// Searches the first remote segment from `next` on that is new enough, and moves `next` past the older records.
+    /// Searches the first remote segment from `next` on whose newest record is not older than
+    /// `timestamp`. Returns `None` if that has no match, or if there is no such segment. `next` is
+    /// then past the records that were ruled out, and the caller goes on from there.
     async fn search(
         &self,
         timestamp: Millis,
@@ -86,18 +91,17 @@ impl Remote {
         *next = first.max(*next);
         // The time index only tells where to begin. An entry beyond the segment is ignored.
         let index = self.index(&piece, IndexKind::Time).await?;
-        let older = aside(move || Ok(offset_before_time(&index, timestamp))).await?;
-        let indexed = piece.offsets.start + Offset::from(older);
+        let relative_offset = aside(move || Ok(offset_before_time(&index, timestamp))).await?;
+        let indexed = piece.offsets.start + Offset::from(relative_offset);
         let mut from = if indexed < piece.offsets.end { indexed.max(*next) } else { *next };
 
         while from < piece.until {
             let batches = self.batches_in(&piece, (from, piece.until), STEP_BYTES).await?;
             let Some(last) = split(&batches).flatten().last() else { break };
             let next_offset = last.header().next_offset();
-            if let found @ Some(_) =
-                aside(move || first_since_in(&batches, timestamp, from)).await?
-            {
-                return Ok(found);
+            let record = aside(move || first_since_in(&batches, timestamp, from)).await?;
+            if record.is_some() {
+                return Ok(record);
             }
             from = next_offset;
         }

@@ -45,8 +45,11 @@ pub(super) async fn find_damage(
     damaged
 }
 
-/// If readers have met damage in the log, has the damaged segments repaired, or everything from there on fetched again.
-/// `damaged` has the base offsets of these segments, if a scan has run.
+/// Starts the remedy for the damage that readers have met in the log, if any: has the damaged
+/// segments rewritten with the leader's batches, or everything from there on fetched again.
+///
+/// `damaged` has the base offsets of the damaged segments, if a scan has run. `errors` counts the
+/// partition's failed attempts so far.
 pub(super) fn take_damage(
     replica: &Replica,
     log: &mut Log,
@@ -59,17 +62,21 @@ pub(super) fn take_damage(
         // No scan has run: the replica left the in-sync set only a moment ago. The next attempt scans, and may wait for
         // the disk.
         let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
+        // `Ok(true)` means that the repair is under way, or has nothing left to do.
         let repaired = log.repair(damaged.iter().copied().chain([offset]), errors, now);
         if matches!(repaired, Ok(true)) {
             if log.repair_offset().is_none() {
-                replica.repaired(true);
+                let is_whole = true;
+                replica.repaired(is_whole);
             }
             return Ok(());
         }
 
         let error = repaired.err().map(|error| error.to_string());
         tracing::warn!(partition = %replica.name, error, "damaged records cannot be repaired");
-        replica.repaired(false);
+        let is_whole = false;
+        replica.repaired(is_whole);
+        // After a failed repair the replica may choose to fetch the records again.
         method = replica.take_damage().map_err(Failure::Refused)?;
     }
 

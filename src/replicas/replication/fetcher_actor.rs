@@ -182,6 +182,7 @@ impl Fetching {
         let mut appending = FuturesUnordered::new();
 
         loop {
+            // Take over a new assignment: the leader's address and the partitions.
             // The sender is in `spec`, so the channel is open.
             if target.has_changed().unwrap_or(false) {
                 let target = target.borrow_and_update().clone();
@@ -190,10 +191,13 @@ impl Fetching {
             }
             // Check for log failures before each fetch, because a fetch tells the leader where the logs end.
             let failures = log_failures(&self.spec);
-            if std::mem::replace(&mut self.log_failures, failures) != failures {
+            if failures != self.log_failures {
+                self.log_failures = failures;
+                // Have every log report its position again.
                 self.machine.locate_all(self.now());
             }
 
+            // Start the work on the logs, the questions to the leader, and the next fetch.
             for job in self.machine.take_jobs() {
                 let spec = self.spec.clone();
                 let counts = self.counts.clone();
@@ -210,6 +214,7 @@ impl Fetching {
             self.link.proceed(&mut self.machine, now);
             self.report(now);
 
+            // Set the timer for the earliest deadline, unless it fires earlier anyway.
             let deadlines = [self.machine.deadline(), self.link.deadline(&self.machine), recount];
             if let Some(deadline) = deadlines.into_iter().flatten().min()
                 && timer_at.is_none_or(|set_for| deadline < set_for)
@@ -220,35 +225,35 @@ impl Fetching {
             }
 
             tokio::select! {
-                            // Poll the branches in a fixed order, so that a simulation can repeat a
-                            // run.
-                            biased;
-                            // The next iteration of the loop reads the new target.
-                            _ = target.changed() => target.mark_changed(),
-                            Some(done) = self.working.join_next(), if !self.working.is_empty() => {
-            self.on_done(done, self.now());
-            while let Some(done) = self.working.try_join_next() {
-            self.on_done(done, self.now());
-                                }
-                            }
-                            Some(done) = appending.next(), if !appending.is_empty() => {
-                                let now = self.now();
-            self.on_done(Ok(done), now);
-            while let Some(Some(done)) = appending.next().now_or_never() {
-            self.on_done(Ok(done), now);
-                                }
-                            }
-                            step = self.link.step() => {
-                                let now = self.now();
-                                if self.link.stepped(step, &mut self.machine, now) {
-                                    self.counts.answered(self.machine.streams());
-                                }
-                            }
-                            () = &mut timer, if timer_at.is_some() => {
-                                timer_at = None;
-                                self.machine.wake(self.now());
-                            }
-                        }
+                // Poll the branches in a fixed order, so that a simulation can repeat a run.
+                biased;
+                // The next iteration of the loop reads the new target.
+                _ = target.changed() => target.mark_changed(),
+                Some(done) = self.working.join_next(), if !self.working.is_empty() => {
+                    self.on_done(done, self.now());
+                    while let Some(done) = self.working.try_join_next() {
+                        self.on_done(done, self.now());
+                    }
+                }
+                Some(done) = appending.next(), if !appending.is_empty() => {
+                    let now = self.now();
+                    self.on_done(Ok(done), now);
+                    while let Some(Some(done)) = appending.next().now_or_never() {
+                        self.on_done(Ok(done), now);
+                    }
+                }
+                step = self.link.step() => {
+                    let now = self.now();
+                    let has_leader_answered = self.link.stepped(step, &mut self.machine, now);
+                    if has_leader_answered {
+                        self.counts.answered(self.machine.streams());
+                    }
+                }
+                () = &mut timer, if timer_at.is_some() => {
+                    timer_at = None;
+                    self.machine.wake(self.now());
+                }
+            }
         }
     }
 
@@ -313,6 +318,7 @@ impl Fetching {
                 }
             }
             Ok(Done::Targets(targets)) => {
+                // The leader has said where to continue. Next, remote storage must be asked.
                 for (moved, target) in targets {
                     let spec = self.spec.clone();
                     self.working.spawn_local(async move {
@@ -348,14 +354,16 @@ impl Fetching {
 }
 
 /// Runs a job of the state machine in the actor of its partition, and charges its records to the
-/// quota.
+/// replication quota. The result says how long the partition must pause for that quota.
 async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Done {
     let Job { id, leader_epoch: epoch, task, errors } = job;
     let Some(replica) = spec.table.get(&id) else {
         let result = Err(Failure::Refused(ErrorCode::UnknownTopicOrPartition));
         return Done::Job { id, epoch, result, pause: 0 };
     };
-    // Without its key, a follower of an idle partition would join the in-sync set, and might then lead.
+    // `Task::Locate` asks a log for its position, and precedes the first fetch. It fails if the
+    // master key of an encrypted topic is missing. Otherwise a follower of an idle partition would
+    // join the in-sync set, and might then lead.
     let lacks_key = matches!(task, Task::Locate) && replica.missing_key(&spec.logs).is_some();
     if replica.stays_away() || lacks_key {
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
@@ -364,6 +372,7 @@ async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) ->
 
     // On a stalled disk, drop the fetched records instead of holding them in memory. They are fetched again later.
     let task = if replica.device().is_stalled() { Task::Locate } else { task };
+    // The bytes for the quota, or `None` if the quota does not apply to this task.
     let bytes = match &task {
         Task::Append { records, .. } if !records.is_empty() => Some(records.len()),
         // `Locate` may follow a throttle pause, and the quota may still be exceeded.
@@ -375,8 +384,8 @@ async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) ->
     let pause = match (bytes, &result) {
         (Some(bytes), Ok(position)) => {
             counts.appended(bytes);
-            // The leader's high watermark is beyond the log of a replica that is catching up, and within that of an
-            // in-sync replica, which is never throttled.
+            // Only a replica that is catching up is throttled. Its high watermark is at its log
+            // end, since the leader's is beyond that. That of an in-sync replica is within its log.
             let is_behind = bytes == 0 || position.high_watermark >= position.end;
             if is_behind { pause_after(&spec, &replica, bytes) } else { 0 }
         }
@@ -431,6 +440,7 @@ async fn change_log(
     leader_epoch: LeaderEpoch,
     errors: u32,
 ) -> Result<Position, Failure> {
+    // Before a repair, scan the log for further damage, outside the partition's actor.
     let repairs = matches!(task, Task::Locate) && replica.is_under_repair();
     let damaged = if repairs {
         Some(Box::pin(find_damage(&spec.clock, replica, leader_epoch)).await)
@@ -443,9 +453,10 @@ async fn change_log(
     } else {
         spec.clock.now()
     };
-    let owner = replica.clone();
+    let replica_in_actor = replica.clone();
     let logs = spec.logs.clone();
     let is_blocking = repairs || waits_for_disk(&task, &replica.settings().log);
+    // For an append: its size, and how many of the newest bytes should stay in the page cache.
     let evicts = match &task {
         Task::Append { records, .. } => {
             evicting::kept_bytes(&spec.config.load()).map(|kept| (records.len(), kept))
@@ -453,34 +464,36 @@ async fn change_log(
         _ => None,
     };
 
+    // This part runs in the partition's actor. It returns the new position, whether the log start
+    // has moved, and the sync that is due, if any.
     let change = move |log: &mut Log| {
         // Checked here, because the leadership may have changed while the message waited.
-        if !owner.follows(leader_epoch) {
-            return Err(Failure::Outdated(owner.leader_epoch()));
+        if !replica_in_actor.follows(leader_epoch) {
+            return Err(Failure::Outdated(replica_in_actor.leader_epoch()));
         }
         // The log may still be open after its directory has failed.
-        if owner.is_offline() {
+        if replica_in_actor.is_offline() {
             return Err(Failure::Refused(ErrorCode::KafkaStorageError));
         }
         if matches!(task, Task::Locate) {
-            take_damage(&owner, log, damaged.as_deref(), errors, now)?;
-        } else if log.repair_offset().is_some() && !owner.is_under_repair() {
+            take_damage(&replica_in_actor, log, damaged.as_deref(), errors, now)?;
+        } else if log.repair_offset().is_some() && !replica_in_actor.is_under_repair() {
             // Too few others are in sync by now, and writers wait for this replica. The next task ends the repair.
             return Err(Failure::Refused(ErrorCode::KafkaStorageError));
         }
 
         let start = log.log_start_offset();
-        let done = carry_out(&owner, &logs, log, task, leader_epoch, now);
+        let done = carry_out(&replica_in_actor, &logs, log, task, leader_epoch, now);
         let has_deleted = log.log_start_offset() > start;
         if has_deleted {
-            logs.note(owner.log_dir(), &owner.name, || log.offsets());
+            logs.note(replica_in_actor.log_dir(), &replica_in_actor.name, || log.offsets());
         }
         if done.is_ok()
             && let Some((appended, kept)) = evicts
         {
-            evicting::after_append(&owner, log, appended, kept);
+            evicting::after_append(&replica_in_actor, log, appended, kept);
         }
-        let position = done.map_err(|error| report_failure(&owner, &error, errors))?;
+        let position = done.map_err(|error| report_failure(&replica_in_actor, &error, errors))?;
         Ok((position, has_deleted, DueSync::begin(log, now)))
     };
 
@@ -536,19 +549,23 @@ fn carry_out(
         done => done,
     };
 
+    // The task has ended a repair, with or without success.
     if repairs && log.repair_offset().is_none() {
         replica.repaired(done.is_ok());
     }
     if log.truncations() != truncations || log.log_start_offset() != start {
+        // The removed records may have gone into a new folder beside the log.
         logs.note_folders(replica.log_dir(), &replica.name);
     }
     if done.as_ref().is_err_and(Error::is_shortage) {
         replica.note_failed_write();
     }
 
+    // Update the directory's checkpoints after a truncation, even if the task has failed later.
     let noted = if !is_first && log.truncations() == truncations {
         Ok(())
     } else if log.view().high_watermark() < committed {
+        // Committed records were cut, so the high watermark has gone back.
         logs.cut(replica.log_dir(), &replica.name, log.offsets())
     } else {
         logs.truncated(replica.log_dir(), &replica.name, log.offsets())
@@ -570,11 +587,13 @@ async fn ask_ranges(
         Ok::<_, ClientError>((earliest, latest))
     };
     let answers = asked.await;
-    let range = |id: &TopicIdPartition, followed: &Followed| match &answers {
-        Ok((earliest, latest)) => read_range(earliest, latest, id, followed),
-        Err(_) => Err(ErrorCode::NetworkException),
-    };
-    let ranges =
-        partitions.iter().map(|(id, followed)| (*id, followed.leader_epoch, range(id, followed)));
-    Done::Ranges(ranges.collect())
+    let mut ranges = Vec::with_capacity(partitions.len());
+    for (id, followed) in &partitions {
+        let range = match &answers {
+            Ok((earliest, latest)) => read_range(earliest, latest, id, followed),
+            Err(_) => Err(ErrorCode::NetworkException),
+        };
+        ranges.push((*id, followed.leader_epoch, range));
+    }
+    Done::Ranges(ranges)
 }

@@ -3,8 +3,11 @@
 //! Each function reports the position afterwards. A task that has no effect, though the leader has asked for one, is an
 //! error: the same fetch would lead to the same answer at once.
 //!
-//! Every cut goes through [`History::keep_and_cut`]. Records go without a copy only if remote
-//! storage has them.
+//! A *cut* is a truncation. Every cut goes through [`History::keep_and_cut`], which first saves the
+//! records beside the log. Records go without a copy only if remote storage has them.
+//!
+//! A log is from an *abandoned history* if an operator has recovered the cluster's metadata from an
+//! older copy. Leader epochs may then have been used twice, so the batches themselves are compared.
 
 use bytes::Bytes;
 
@@ -87,6 +90,7 @@ pub(crate) fn carry_out(
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
+    // A replica that has lost its oldest records, and may not be elected, asks the leader for them.
     let lacks_oldest_records = !history.is_complete && log.view().missing_start().is_some();
     log.ask_for_start(leader_epoch, lacks_oldest_records);
     let before = position(log);
@@ -107,14 +111,18 @@ pub(crate) fn carry_out(
     }
 
     match task {
+        // A deliberate bug, which the simulator must find.
         Task::Locate if faults::is_planted("truncated-to-high-watermark") => {
             log.truncate_to(before.high_watermark, now)?;
         }
+        // The fetcher only asks for the position.
         Task::Locate => sync_if_due(log, now)?,
+        // The log is empty, and starts later than the leader's: begin at the leader's start.
         Task::Append { leader, .. } if before.is_apart(&leader) => {
             start.begin_anew(log, Cut::Passed)?;
         }
         Task::Append { after, records, leader } => {
+            // The records fit only if the log is still where it was when they were requested.
             if (before.end, before.epoch) == (after.end, after.epoch) {
                 return follow(log, &before, &records, leader, leader_epoch, start);
             }
@@ -128,9 +136,11 @@ pub(crate) fn carry_out(
                 "the log diverges from its leader's: truncating it");
             truncate(log, offset, history, now)?;
         }
+        // The fetch offset was out of the leader's range.
         Task::Realign(_) => realign(log, before.end, start, leader_epoch)?,
         // The log has changed since remote storage was asked.
         Task::Begin { after, .. } if (before.end, before.epoch) != (after.end, after.epoch) => {}
+        // The leader has the next records only in remote storage: begin after a remote segment.
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
@@ -148,14 +158,17 @@ fn follow(
     start: LeaderStart,
 ) -> Result<Position, Error> {
     let LeaderStart { history, now, .. } = start;
+    // A log from an abandoned history first compares its last batch with the leader's.
     match log.unconfirmed() {
         Some(last) if log.gap().is_none() => {
             return confirm(log, &last, records, leader, history, now);
         }
+        // A gap from a crash is cut first, below. The comparison follows with a later fetch.
         Some(_) => {}
         None => log.trust()?,
     }
 
+    // Remove the records that cannot be trusted, before anything is appended to them.
     if before.is_doubtful {
         cut_doubtful(log, before, history, now)?;
     }
@@ -167,6 +180,8 @@ fn follow(
     }
 
     if !records.is_empty() {
+        // Offsets that the leader's records skip may have had a tombstone that this log still
+        // needs.
         let gap = gap_in(log, records, leader, leader_epoch, history, now);
         if let Some(gap) = gap
             && log.size() > 0
@@ -175,6 +190,7 @@ fn follow(
             return fetch_again(log, from, history, now);
         }
 
+        // Store what this log will lack: the tombstones that the leader has removed already.
         let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
         log.before_copying(
             complete_from,
@@ -221,6 +237,7 @@ fn confirm(
         }
         // The response had no room for this partition.
         None if leader.high_watermark > last.base_offset => return Ok(position(log)),
+        // The leader has a batch of another epoch there, or none at all.
         _ => {}
     }
 
@@ -267,7 +284,8 @@ fn cannot_be_compared(log: &Log, leader: LeaderOffsets, leader_epoch: LeaderEpoc
     end == leader.start && log.view().high_watermark() < end && last_epoch(log, end) != leader_epoch
 }
 
-/// Whether the uncommitted records of this log may differ from the leader's, though the leader has found no difference.
+/// Whether the uncommitted records at the end of this log may differ from the leader's, though the
+/// leader has found no difference by their epochs. `records` are the leader's next ones.
 ///
 /// A leader that has replicated a compacted log, or recovered one, takes the start of each epoch from the first batch
 /// that compaction has left. That is too late, so the previous epoch seems to include records that it never had.
@@ -292,8 +310,10 @@ fn has_unproven_tail(
     }
 
     let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
-    // A leader that has just started has an old high watermark. But a follower cannot get in sync before it has reached
-    // the leader's epoch. Only the first answer counts: later ones would cut the same records for ever.
+    // A follower lacks committed records if it ends below the leader's high watermark. But a leader
+    // that has just started has an old one. So the follower is also safe to cut if it stays out of
+    // sync because it has not reached the leader's epoch. That counts only for the first answer in
+    // the epoch: later ones would cut the same records for ever.
     let is_before_leader = next_epoch < leader_epoch && !history.is_mirrored;
     let stays_out =
         !history.is_complete && is_before_leader && log.followed_epoch() != leader_epoch;
@@ -312,7 +332,9 @@ fn cut_unproven_tail(log: &mut Log, history: History, now: Millis) -> Result<Pos
     }
 }
 
-/// The facts about the gaps in the leader's next `records`, if they have any.
+/// Gathers what is needed to decide whether this follower has missed a tombstone or a marker, if
+/// the leader's next `records` skip any offsets. Returns `None` if they skip none, or if the
+/// follower has all committed records.
 fn gap_in(
     log: &Log,
     records: &Bytes,
@@ -330,6 +352,7 @@ fn gap_in(
         return None;
     }
 
+    // When the follower began to copy its whole log from this leader, if it has.
     let first_copy = log.first_copy().filter(|(epoch, _)| *epoch == leader_epoch);
     Some(Gap {
         end,
@@ -347,7 +370,8 @@ fn gap_in(
     })
 }
 
-/// Cuts the records whose tombstone or marker the log may miss. The leader sends all that is left of them again.
+/// Cuts the log at `from`, or empties it if that is its start, because it may have records whose
+/// tombstone or marker it has missed. The leader sends all that is left of them again.
 fn fetch_again(
     log: &mut Log,
     from: Offset,
@@ -373,8 +397,9 @@ fn fetch_again(
     Ok(position(log))
 }
 
-/// Goes on with the repair of a damaged segment. Nothing is cut: an error ends the repair, and the next fetch compares
-/// the ends of both logs.
+/// Passes the leader's answer to the repair of a damaged segment, which takes the leader's batches
+/// in place of the damaged ones. `before` is the position at which the repair stands. Nothing is
+/// cut: an error ends the repair, and the next fetch compares the ends of both logs.
 fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> Result<(), Error> {
     match task {
         Task::Append { after, records, leader } => {
@@ -382,6 +407,7 @@ fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> R
             if (after.end, after.epoch) == (before.end, before.epoch) {
                 log.continue_repair(&records, leader.high_watermark, start.now)
             } else {
+                // The records were requested for another position.
                 Ok(())
             }
         }

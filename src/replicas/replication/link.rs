@@ -1,5 +1,8 @@
-//! A fetcher's connection to its leader: connects, sends one request at a time or a stream of them, and backs off
-//! after failures. Never looks into the records.
+//! A fetcher's connection to its leader: connects, sends fetch requests, and backs off after
+//! failures. Never looks into the records.
+//!
+//! Usually one request is under way at a time. If the round trip to the leader is long, the link
+//! *streams*: it sends further requests before the earlier ones are answered.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -188,11 +191,14 @@ impl Link {
     /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
     pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
         self.end_unfit_stream(machine, now);
+        // A new partition must not wait long for a request that does not include it. So give that
+        // request up, with its connection.
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
             self.overtaken += 1;
             self.disconnect(machine);
         }
 
+        // A stream sends its next request when that is due. Otherwise the link must be idle.
         let waits = if machine.streams() {
             self.deadline(machine).is_none_or(|due| now < due)
         } else {
@@ -220,8 +226,8 @@ impl Link {
         }
     }
 
-    /// Sends the next fetch request: an ordinary one, a probe of the round trip, or a part of a
-    /// stream.
+    /// Sends the next fetch request: an ordinary one, a part of a stream, or a probe, which the
+    /// leader answers at once and so shows the length of the round trip.
     fn fetch(
         &mut self,
         connection: &Connection,
@@ -250,12 +256,14 @@ impl Link {
         let mut request = self.follower.fetch(machine.request(), wait_ms, broker_epoch, version);
         if machine.streams() {
             request.max_bytes = request.max_bytes.min(RESPONSE_BYTES_MAX);
+            // Mark the request as part of the stream, with the number of unanswered ones before it.
             stream::join(&mut request, u8::try_from(self.under_way()).unwrap_or(u8::MAX));
         }
 
         let answer = connection.start(&request, version)?;
         let answered: Stepping = Box::pin(async move { Step::Answered(answer.wait().await) });
         self.pace.asked(now);
+        // Responses come in order, so the link waits only for the oldest request.
         if self.stepping.is_some() {
             self.behind.push_back((answered, now));
         } else {
@@ -322,6 +330,7 @@ impl Link {
     /// Handles the end of a connect, fetch or backoff. True if the leader has answered a request.
     pub(crate) fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
         let asked_at = self.asked_at;
+        // In a stream, the next request becomes the one to wait for.
         (self.stepping, self.asked_at) = self.behind.pop_front().unzip();
 
         match step {
@@ -341,7 +350,8 @@ impl Link {
                 self.end_unfit_stream(machine, now);
                 match answered {
                     Ok(()) => self.failures = 0,
-                    // The session is gone: the next request begins another.
+                    // The first error usually means that the fetch session is gone. The next
+                    // request begins another, without a backoff.
                     Err(_) if self.failures == 0 => self.failures = 1,
                     Err(code) => self.failed(code.name()),
                 }

@@ -180,6 +180,8 @@ impl Machine {
     /// Changes the phase of a partition, and everything that is counted by phases.
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
+        // A stream, in which requests do not wait for responses, needs all partitions in each
+        // request.
         let waits = matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
         self.stop_reason.note(waits, "a partition waits");
         self.has_new |= partition.is_new && phase == Phase::Ready;
@@ -394,7 +396,9 @@ impl Machine {
     /// out of the session.
     pub(crate) fn request(&mut self) -> Outline {
         self.assert_invariants();
-        if std::mem::take(&mut self.awaited) > 0 {
+        // This request leaves without the partitions that are still busy, so stop waiting for them.
+        if self.awaited > 0 {
+            self.awaited = 0;
             self.late_since = self.busy_since;
         }
         self.round += 1;
@@ -406,12 +410,16 @@ impl Machine {
         } else {
             changed.into_iter().collect()
         };
+        // A partition is no longer new once a request includes it.
         for id in &ids {
-            if let Some(partition) = self.partitions.get_mut(id) {
-                partition.is_new &= partition.phase != Phase::Ready;
+            if let Some(partition) = self.partitions.get_mut(id)
+                && partition.phase == Phase::Ready
+            {
+                partition.is_new = false;
             }
         }
 
+        // The leader fills its response in this order, so the partitions served last go to the end.
         let partitions = &self.partitions;
         ids.sort_by_cached_key(|id| partitions.get(id).map_or(0, |partition| partition.turn));
         let streams = self.streams();
@@ -446,6 +454,7 @@ impl Machine {
             return Err(code);
         }
 
+        // A stream has advanced its session already, when it sent the request.
         if !self.streams() {
             self.session.answered(response.session_id);
         }
@@ -511,6 +520,8 @@ impl Machine {
 
         let diverging =
             EpochEnd { epoch: data.diverging_epoch.epoch, end: data.diverging_epoch.end_offset };
+        // The leader has found that the logs diverge (KIP-595). An epoch of −1 means that they do
+        // not.
         if diverging.epoch >= 0 {
             return self.hand_out(id, Task::Truncate(diverging), now);
         }
@@ -522,6 +533,8 @@ impl Machine {
         // Only a replica that lags can be throttled.
         self.stop_reason.note(leader.high_watermark > after.end, "a replica lags");
 
+        // Without records the log is needed only to adopt the leader's offsets, to move to the
+        // leader's start, or to deal with records that it cannot trust.
         let needs_log = adopts(&after, &leader) || after.is_apart(&leader) || after.is_doubtful;
         if records.is_empty() && !needs_log {
             partition.errors = 0;
@@ -547,6 +560,7 @@ impl Machine {
         match result {
             Ok(position) => {
                 if position.end > partition.position.end {
+                    // It has received records, so the others come first in the next request.
                     partition.turn = self.next_turn;
                     self.next_turn += 1;
                     partition.errors = 0;
@@ -555,6 +569,7 @@ impl Machine {
                 partition.lag = partition.lag.map(|lag| (lag - appended.max(0)).max(0));
                 partition.position = position;
 
+                // A log has failed during the job, so the position must be asked for again.
                 if std::mem::take(&mut partition.locates_next) {
                     return self.hand_out(id, Task::Locate, now);
                 }
@@ -563,6 +578,7 @@ impl Machine {
                 self.enter(id, if pauses { Phase::Delayed(now + pause_ms) } else { Phase::Ready });
                 self.stream_written(id, now);
             }
+            // The replica has a newer leader epoch already. A new assignment will bring it.
             Err(Failure::Outdated(newer)) if newer > leader_epoch => {
                 self.enter(id, Phase::Outdated);
             }
@@ -587,10 +603,10 @@ impl Machine {
 
     /// Resumes, with `task`, a partition whose next records are in remote storage.
     pub(crate) fn resume(&mut self, moved: &Moved, task: Result<Task, ErrorCode>, now: Millis) {
-        let is_waiting = |partition: &Partition| {
+        let is_waiting = self.partitions.get(&moved.id).is_some_and(|partition| {
             partition.phase == Phase::Moved && partition.followed == moved.followed
-        };
-        if self.partitions.get(&moved.id).is_some_and(is_waiting) {
+        });
+        if is_waiting {
             self.continue_with(moved.id, task, now);
         }
     }
@@ -617,9 +633,10 @@ impl Machine {
 
     /// The number of partitions that get no records because of errors.
     pub(crate) fn failed(&self) -> usize {
-        let is_failed =
-            |partition: &&Partition| partition.errors > 0 || partition.phase == Phase::Outdated;
-        self.partitions.values().filter(is_failed).count()
+        self.partitions
+            .values()
+            .filter(|partition| partition.errors > 0 || partition.phase == Phase::Outdated)
+            .count()
     }
 }
 

@@ -32,6 +32,9 @@ use vltava_runtime::supervision::{
 /// The backoff before a fetcher that kept failing is started again.
 const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);
 
+/// The size of a fetcher's mailbox. Its assignments come through a channel of their own.
+const FETCHER_MAILBOX: usize = 16;
+
 /// The cluster's metadata has changed, and the node's replicas have applied it.
 pub struct ImageChanged(pub Arc<Image>);
 
@@ -107,6 +110,7 @@ impl FetcherManager {
         for (id, target) in targets {
             match self.fetchers.get(id) {
                 Some(fetcher) => {
+                    // Wake the fetcher only if its assignment has changed.
                     fetcher.send_if_modified(|current| {
                         let is_new = current != target;
                         current.clone_from(target);
@@ -178,9 +182,10 @@ impl FetcherManager {
         };
 
         let (leader, number) = id;
+        // Spread the fetchers over the threads.
         let thread = (leader.unsigned_abs() as usize + number) % self.spec.threads.len().max(1);
         let arbiter = self.spec.threads[thread].clone();
-        Child::on_arbiter(name(id), arbiter, 16, &Handle::default(), move |watch| {
+        Child::on_arbiter(name(id), arbiter, FETCHER_MAILBOX, &Handle::default(), move |watch| {
             Fetcher::new(spec.clone(), watch)
         })
         .intensity(Intensity::per_minute(10))

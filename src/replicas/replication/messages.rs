@@ -53,8 +53,9 @@ impl Follower {
         }
     }
 
-    /// The Fetch request in `version`. `broker_epoch` tells the incarnations of this broker apart (KIP-903). The leader
-    /// may wait for records as long as `max_wait_ms`.
+    /// Builds a Fetch request in `version` for the session and the partitions in `outline`.
+    /// `broker_epoch` tells the incarnations of this broker apart (KIP-903). The leader may wait
+    /// for records as long as `max_wait_ms`.
     pub(crate) fn fetch(
         &self,
         outline: Outline,
@@ -91,6 +92,7 @@ impl Follower {
             match topics.last_mut().filter(|last| last.topic_id == id.topic_id) {
                 Some(topic) => topic.partitions.push(partition),
                 None => topics.push(FetchTopic {
+                    // From version 13 on, a topic is named by its id alone.
                     topic: if version < 13 { asked.topic.to_string() } else { String::new() },
                     topic_id: id.topic_id,
                     partitions: vec![partition],
@@ -99,6 +101,7 @@ impl Follower {
             }
         }
 
+        // The partitions that leave the fetch session.
         let mut forgotten: Vec<ForgottenTopic> = Vec::new();
         for (id, name) in outline.forgotten {
             match forgotten.last_mut().filter(|last| last.topic_id == id.topic_id) {

@@ -82,6 +82,7 @@ impl Session {
                     self.known.insert(id, asked.clone());
                     outline.asked.push((id, asked));
                 }
+                // The leader remembers the partition just as it is.
                 Some(_) => {}
                 None => {
                     if let Some(known) = self.known.remove(&id) {

@@ -65,8 +65,9 @@ impl Plan {
         &self.targets
     }
 
-    /// Applies a new image: the broker follows the partitions whose leader is another live broker with the listener
-    /// `listener`.
+    /// Updates the assignments of the fetchers for a new image. The broker follows the partitions
+    /// whose leader is another live broker with the listener `listener`. `fetchers` is the number
+    /// of fetchers for each leader.
     pub(crate) fn update(&mut self, image: &Arc<Image>, listener: &str, fetchers: usize) {
         let before = std::mem::replace(&mut self.image, image.clone());
         let addresses = self.addresses_in(image, listener);

@@ -36,6 +36,10 @@ const REPAIR_BYTES: usize = 1 << 20;
 /// After this many errors in a row, metadata that is still loading cannot explain them any more.
 const LASTING_ERRORS: u32 = 35;
 
+/// How far back from a target's leader epoch [`epoch_ends_request`] asks.
+const EPOCH_OF_TARGET: LeaderEpoch = 0;
+const EPOCH_BEFORE_TARGET: LeaderEpoch = 1;
+
 /// The place in the leader's log from which a follower wants records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
@@ -58,6 +62,7 @@ pub(super) async fn ask_targets(
     moved: Vec<Moved>,
     skips_copied: bool,
 ) -> Vec<(Moved, Result<Target, ErrorCode>)> {
+    // First ask for the leader's log start, its local log start, and its first offset not uploaded.
     let partitions: Vec<_> = moved.iter().map(|moved| (moved.id, moved.followed.clone())).collect();
     let ask = async |timestamp| {
         let request = follower.list_offsets(&partitions, timestamp);
@@ -75,6 +80,7 @@ pub(super) async fn ask_targets(
         let is_empty = moved.position.start == moved.position.end;
         let wanted = match &pending {
             Some(pending) if is_empty => match offset_in(pending) {
+                // The leader does not know KIP-1023.
                 Err(ErrorCode::UnsupportedVersion) => offset_in(&local)?,
                 offset => offset?,
             },
@@ -92,14 +98,14 @@ pub(super) async fn ask_targets(
         }
         connection.ask(&request).await.map_err(ErrorCode::from)
     };
-    let earlier_request = epoch_ends_request(follower, &targets, 1);
-    let own_request = epoch_ends_request(follower, &targets, 0);
-    let (earlier_ends, own_ends) =
-        tokio::join!(biased; ask_ends(earlier_request), ask_ends(own_request));
+    let earlier_request = epoch_ends_request(follower, &targets, EPOCH_BEFORE_TARGET);
+    let target_request = epoch_ends_request(follower, &targets, EPOCH_OF_TARGET);
+    let (earlier_ends, target_ends) =
+        tokio::join!(biased; ask_ends(earlier_request), ask_ends(target_request));
 
     for (target, moved) in &mut targets {
         let epoch_end =
-            read_epoch_end(&own_ends, moved).ok().map(|(_, end)| end).filter(|end| *end >= 0);
+            read_epoch_end(&target_ends, moved).ok().map(|(_, end)| end).filter(|end| *end >= 0);
         *target = target.and_then(|target| {
             with_epoch_before(Target { epoch_end, ..target }, moved, &earlier_ends)
         });
@@ -115,6 +121,7 @@ fn epoch_ends_request(
 ) -> OffsetForLeaderEpochRequest {
     let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
     for (target, Moved { id, followed, .. }) in targets {
+        // Skip the partitions that have failed already, and those without such an earlier epoch.
         let Some(target) = target.ok().filter(|target| target.wanted.epoch >= back) else {
             continue;
         };
@@ -206,6 +213,7 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
         ));
     }
 
+    // A log under repair only needs the batches at its damaged offset.
     if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
         let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
         let records = remote.batches((after.end, Offset::MAX), REPAIR_BYTES).await?;
@@ -246,21 +254,30 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
     let text = index(IndexKind::LeaderEpochs).await?;
     let producers = index(IndexKind::Producers).await?;
 
-    let checked =
-        snapshot::decode(&producers).and_then(|_| epochs::decode(&text)).and_then(|epochs| {
-            let fits = epochs.epoch_for_offset(offset - 1) == last_epoch.map(|entry| entry.epoch);
-            if fits {
-                Ok(epochs)
-            } else {
-                Err("its leader epochs differ from its metadata".to_owned())
-            }
-        });
+    let checked = decode_state(&producers, &text, offset, last_epoch);
     let epochs = checked.map_err(|why| {
         // Evict the segment's cached data: only the cached copy may be corrupt.
         tier.storage.forget(&key, 0..0);
         Error::Corrupt(format!("the remote segment {} is damaged: {why}", key.id))
     })?;
     Ok(Beginning { log_start, offset, epochs, producers })
+}
+
+/// Checks the producer snapshot and the leader epochs of a remote segment that ends before
+/// `offset`, and returns the epochs. `last_epoch` is the segment's last one according to its
+/// metadata.
+fn decode_state(
+    producers: &[u8],
+    epochs_text: &[u8],
+    offset: Offset,
+    last_epoch: Option<EpochEntry>,
+) -> Result<epochs::Epochs, String> {
+    snapshot::decode(producers)?;
+    let epochs = epochs::decode(epochs_text)?;
+    if epochs.epoch_for_offset(offset - 1) != last_epoch.map(|entry| entry.epoch) {
+        return Err("its leader epochs differ from its metadata".to_owned());
+    }
+    Ok(epochs)
 }
 
 /// The error for a state that is usually transient.

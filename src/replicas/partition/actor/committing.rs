@@ -101,16 +101,20 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return (false, NONE) };
         let (leads, epoch) = log.view().leadership();
         let uncommitted = &mut self.uncommitted;
+        // `vltava storage recover` marks logs for a comparison with their leader's. A leader needs
+        // none, so remove the mark.
         if leads && let Err(error) = log.trust() {
             tracing::warn!(partition = %self.spec.replica.name, %error, "the log will be compared once more");
         }
 
-        // The first leader of a restored topic may have failed before this replica got its markers.
+        // `vltava undo` restores a deleted topic with its transactions still open, and the first
+        // leader ends them. That leader may have failed before this replica got its markers, so
+        // each new leader repeats the work.
         if leads
             && epoch != uncommitted.epoch
-            && let Some(first) = self.spec.replica.history().restored_in
+            && let Some(restored_in) = self.spec.replica.history().restored_in
             && let Err(error) = log.end_restored_transactions(
-                first,
+                restored_in,
                 &undo::committed(&self.spec.table, &self.spec.replica),
                 epoch,
                 self.spec.clock.now(),
@@ -138,6 +142,7 @@ impl PartitionActor {
             if is_due || self.syncing || !self.unsynced.is_empty() {
                 // Followers may have records that this disk still lacks. They count when the sync has ended.
                 uncommitted.written = log.durable_end().min(end);
+                // A group without answers, so that the end of the sync marks the log as written.
                 self.unsynced.push(Written { answers: Vec::new(), end, truncations });
                 if is_due && !log.is_failed() {
                     self.sync(ctx);
@@ -161,10 +166,13 @@ impl PartitionActor {
 
         self.uncommitted.written = group.end;
         if self.spec.replica.is_alone() && self.uncommitted.waiting.is_empty() {
+            // Without other replicas all that is written is committed. The producers are answered
+            // before the consumers are woken.
             log.advance(group.end, || group.answers.into_iter().for_each(Answer::send));
         } else {
             for answer in group.answers {
                 match answer.result {
+                    // `is_planted` switches on a deliberate bug, which the simulator must find.
                     Ok(appended)
                         if answer.acks != Acks::Leader
                             && !faults::is_planted("acknowledged-before-replicated") =>
@@ -172,6 +180,7 @@ impl PartitionActor {
                         let Answer { reply, acks, .. } = answer;
                         self.uncommitted.waiting.push_back(Waiting { reply, appended, acks });
                     }
+                    // Errors and appends with `acks=1` wait for nobody.
                     _ => answer.send(),
                 }
             }

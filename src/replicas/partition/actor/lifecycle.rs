@@ -31,11 +31,11 @@ impl PartitionActor {
         let end_before = spec.replica.shared_view().log_end_offset();
         let opening = async move {
             let permit = spec.opening.permit(spec.replica.log_dir()).await;
-            let work = move || {
+            vltava_runtime::blocking::spawn_blocking(move || {
                 let _permit = permit;
                 open(&spec)
-            };
-            vltava_runtime::blocking::spawn_blocking(work).await
+            })
+            .await
         };
         ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
             Ok(Ok(log)) => {
@@ -163,8 +163,8 @@ impl PartitionActor {
     /// Closes the log, so that the next start need not check it. That may sync records, so it runs on the blocking
     /// pool, for a limited number of logs at a time.
     fn stop(&mut self, ctx: &mut Context<Self>) {
-        // A log that is not open stays closed. The appends in the inbox were not written, and their callers notice it
-        // by the closed channels.
+        // Write the appends that wait in the inbox. A log that is not open stays closed: its
+        // appends are dropped, which their callers notice by the closed channels.
         if matches!(self.state, State::Open(_)) {
             self.flush(ctx);
         }
@@ -175,11 +175,11 @@ impl PartitionActor {
         let spec = self.spec.clone();
         let closing = async move {
             let permit = spec.closing.permit(spec.replica.log_dir()).await;
-            let aside = vltava_runtime::blocking::spawn_blocking(move || {
+            let closed = vltava_runtime::blocking::spawn_blocking(move || {
                 let _permit = permit;
                 close(&spec, *log);
             });
-            aside.await
+            closed.await
         };
         ctx.wait(wrap_future::<_, Self>(closing).map(|closed, actor, ctx| {
             if let Err(panicked) = closed {

@@ -211,12 +211,15 @@ impl PartitionActor {
             }
         };
 
+        // The appends to write, and their channels in the same order.
         let mut group = SmallVec::<[_; 1]>::with_capacity(appends.len());
         let mut replies = SmallVec::<[_; 1]>::with_capacity(appends.len());
         let now = self.spec.clock.now();
         let mut verifications = Vec::new();
         let replica = &self.spec.replica;
         let has_enough = replica.has_enough_in_sync();
+        // A mirrored topic is a read-only copy from another cluster. A fenced topic refuses
+        // producers, because another cluster takes its writes or is about to.
         let (is_mirrored, is_fenced) = prepare_mirror(replica, log);
         for append in appends {
             // Checked now, because the leadership may have changed while the append waited.
@@ -228,6 +231,7 @@ impl PartitionActor {
                 append.refuse(ErrorCode::NotLeaderOrFollower);
                 continue;
             }
+            // `is_planted` switches on a deliberate bug, which the simulator must find.
             if is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes") {
                 append.refuse_as_mirrored(log.log_end_offset(), log.log_start_offset());
                 continue;
@@ -252,6 +256,7 @@ impl PartitionActor {
 
         // Cleared before the write: if the log rejects the batch, the producer's retry must be verified again.
         self.verifying.written();
+        // A test can make the actor pause or panic here.
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
 
@@ -262,8 +267,10 @@ impl PartitionActor {
             } else {
                 now
             };
+            // Wake the other threads first, if the copy will keep this one busy for long.
             before_copying(group.iter().map(|append| append.records.len()).sum());
             let written = log.append_as_leader(&mut group, epoch, time);
+            // The producers get their errors from `group`, where the log has put each result.
             if let Err(error) = written {
                 log_failed_write(&mut self.failed_write_at, log, &error);
                 replica.note_failed_write();
@@ -419,6 +426,7 @@ impl PartitionActor {
         next: fn(&mut Self, &mut Context<Self>),
         ctx: &mut Context<Self>,
     ) {
+        // Write the waiting appends first, then take the log out of the actor.
         self.flush(ctx);
         let log = match std::mem::replace(&mut self.state, State::AtRest) {
             State::Open(log) => log,
@@ -438,6 +446,7 @@ impl PartitionActor {
                 tracing::error!(partition = %actor.spec.replica.name, %error, "work on the log failed: reopening it");
                 actor.fail(ctx);
             }
+            // `work` has panicked, and the log is gone with it.
             Err(_) => actor.fail(ctx),
         }));
     }

@@ -31,7 +31,9 @@ const FLUSH_TIMER_MAX_MS: Millis = 10_000;
 const JOURNAL_PACE: Duration = Duration::from_millis(2);
 
 impl PartitionActor {
-    /// Publishes a group at once, or after a sync if one is due. No group overtakes one that waits for a sync.
+    /// Publishes a group of written appends, which lets their records be committed and their
+    /// producers be answered. If a sync is due, that happens only after it. No group overtakes one
+    /// that waits for a sync.
     pub(in crate::partition) fn publish_or_sync(
         &mut self,
         written: Written,
@@ -41,8 +43,9 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let due = log.is_flush_due(now);
         if due && log.is_failed() {
-            // Batches written before a segment roll may be in the log. They are committed once the actor's next
-            // incarnation has synced them.
+            // Batches written before a segment roll may be in the log. They are committed once the
+            // restarted actor has synced them. So only errors are answered. The other callers see
+            // their channel closed, and retry.
             for answer in written.answers {
                 if answer.result.is_err() {
                     answer.send();
@@ -99,6 +102,7 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let end = log.log_end_offset();
         let groups = std::mem::take(&mut self.unsynced);
+        // If the disk's journal can take the records, its sync replaces that of the log's files.
         if let Some(ticket) = journal(log) {
             return self.await_journal(ticket, groups, ctx);
         }
@@ -107,6 +111,7 @@ impl PartitionActor {
         let task = match log.prepare_flush(end) {
             Ok(Some(task)) => task,
             Ok(None) => return self.publish_all(groups, ctx),
+            // The disk is full, or descriptors are lacking. That may pass.
             Err(error) if error.is_shortage() => {
                 self.syncing = true;
                 return self.sync_later(&error, groups, ctx);
@@ -127,6 +132,7 @@ impl PartitionActor {
             Ok((Ok(()), task)) => actor.on_synced(Some(&task), groups, ctx),
             Ok((Err(error), _)) if error.is_shortage() => actor.sync_later(&error, groups, ctx),
             Ok((Err(error), _)) => actor.on_sync_failed(&error, ctx),
+            // The sync has panicked.
             Err(_) => actor.fail(ctx),
         }));
     }
@@ -147,7 +153,8 @@ impl PartitionActor {
         }));
     }
 
-    /// Publishes the append groups that a sync covered. Later ones are synced next, or published if no sync is due.
+    /// Publishes the `groups` of appends that a sync has covered. Later ones are synced next, or
+    /// published if no sync is due. `task` is `None` if the journal has made the records durable.
     fn on_synced(
         &mut self,
         task: Option<&FlushTask>,
@@ -161,7 +168,8 @@ impl PartitionActor {
             log.flushed(task, self.spec.clock.now());
         }
 
-        // No sync moves the recovery point past a gap, so syncs would otherwise repeat without end.
+        // A crash may have left a gap of missing records in the log. No sync moves the recovery
+        // point past it, so a sync would stay due for ever. Sync again only for appends that wait.
         let is_in_vain = log.gap().is_some() && self.unsynced.is_empty();
         let due = !is_in_vain && log.is_flush_due(self.spec.clock.now());
         self.publish_all(groups, ctx);

@@ -54,7 +54,9 @@ impl Verifying {
         self.waiting.is_empty()
     }
 
-    /// Decides whether an append is written now or waits for verification. A rejected one gets its error here.
+    /// Decides whether an append is written now, or waits until the coordinator has verified its
+    /// transaction. An append that the log rejects gets its error here, and is reported as
+    /// `Waits(None)`, since the caller has nothing more to do with it.
     pub(in crate::partition) fn admit(
         &mut self,
         mut append: Append,
@@ -65,16 +67,19 @@ impl Verifying {
         let beginning = transaction.beginning;
         let key = (beginning.producer_id, beginning.producer_epoch);
 
+        // Keep the producer's order: queue behind its append that is being verified.
         if let Some(waiting) = self.waiting.get_mut(&key) {
             waiting.push(append);
             return Admission::Waits(None);
         }
+        // The coordinator has just agreed, and the log does not know it yet.
         if let Some((_, guard)) = self.agreed.iter().find(|(agreed, _)| *agreed == key) {
             append.verification_guard = with_guard(append.verification_guard, *guard);
             return Admission::Now(append);
         }
 
         match log.verify(&beginning, now) {
+            // The log needs no verification, as when the transaction is open here already.
             Ok(None) => Admission::Now(append),
             Ok(Some(guard)) => {
                 let ended_by = log.producers().ended_by(beginning.producer_id);

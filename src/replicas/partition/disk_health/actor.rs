@@ -52,21 +52,24 @@ impl DiskWatch {
         Self { spec, disks, replicas: Watch::default(), _watch: watch }
     }
 
-    /// Judges all disks, starts the probes that they need, and applies the results to the devices
-    /// and the replicas.
+    /// Updates the health of each disk from how long its calls have been waiting, and starts a
+    /// probe (a small synced write) where that is in doubt. Then refuses the appends that wait for
+    /// a stalled disk, and lets replicas that cannot serve give up their leadership.
     fn check(&mut self, ctx: &mut Context<Self>) {
         let config = self.spec.config.load_full();
         let logs = self.spec.logs.clone();
         let timeout =
             u64::try_from(config.log_dir_response_timeout_ms()).ok().map(Duration::from_millis);
 
+        // For each disk, whether a write has been waiting for seconds.
         let mut blocked = Vec::with_capacity(self.disks.len());
         for (log_dir, dir) in logs.dirs().iter().enumerate() {
             let waits = dir.device().waits();
             let before = self.disks[log_dir].health();
             // A directory that has failed is not watched.
             let timeout = if dir.is_offline() { None } else { timeout };
-            if self.disks[log_dir].check(waits, timeout) {
+            let needs_probe = self.disks[log_dir].check(waits, timeout);
+            if needs_probe {
                 let probing = wrap_future::<_, Self>(probe(logs.clone(), log_dir));
                 ctx.spawn(probing.map(move |(), watch, _| watch.disks[log_dir].probed()));
             }
@@ -77,21 +80,15 @@ impl DiskWatch {
         }
 
         // A blocked disk counts as stalled only if it hangs, or if another disk of this node works.
-        let has_working = blocked.contains(&true) && {
-            let data_dirs = config.log_dirs();
-            logs.dirs().iter().zip(&blocked).any(|(dir, is_blocked)| {
-                !is_blocked
-                    && !dir.is_offline()
-                    && data_dirs.iter().any(|data_dir| data_dir == dir.path())
-            })
-        };
+        let has_working = blocked.contains(&true) && has_working_disk(&config, &logs, &blocked);
         for ((disk, device), is_blocked) in
             self.disks.iter().zip(logs.devices().iter()).zip(blocked)
         {
             let health = disk.health();
-            let was = device.health();
-            device.set_health(health, is_blocked && (has_working || health == Health::Hung));
-            if health == Health::Hung && was != Health::Hung {
+            let health_before = device.health();
+            let is_stalled = is_blocked && (has_working || health == Health::Hung);
+            device.set_health(health, is_stalled);
+            if health == Health::Hung && health_before != Health::Hung {
                 // Makes the fetchers check their logs again, and leave out those on this disk.
                 self.spec.table.count_log_failure();
             }
@@ -127,6 +124,14 @@ impl DiskWatch {
             }
         }
     }
+}
+
+/// Whether a log directory that takes partitions is neither offline nor `blocked`.
+fn has_working_disk(config: &Config, logs: &LogManager, blocked: &[bool]) -> bool {
+    let data_dirs = config.log_dirs();
+    logs.dirs().iter().zip(blocked).any(|(dir, is_blocked)| {
+        !is_blocked && !dir.is_offline() && data_dirs.iter().any(|data_dir| data_dir == dir.path())
+    })
 }
 
 /// Ends when the disk has completed a write. An error counts as a response: the file layer reports errors that matter.

@@ -14,8 +14,10 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SUSPICIOUS: Duration = Duration::from_secs(1);
 /// A write that waits this long marks the disk as stalled.
 const STALLED: Duration = Duration::from_millis(1_250);
-/// The initial and the maximum time for which a disk must respond before its replicas rejoin.
-const RECOVERY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(64)];
+/// The time for which a disk must respond after its first hang, before its replicas rejoin.
+const RECOVERY_MIN: Duration = Duration::from_secs(2);
+/// The longest such time, after repeated hangs.
+const RECOVERY_MAX: Duration = Duration::from_secs(64);
 /// After this long without a disk hang, the next hang counts as the first.
 const FORGIVEN: Duration = Duration::from_secs(600);
 
@@ -51,6 +53,7 @@ impl Machine {
             return false;
         };
 
+        // Time grows by one interval for each check, so a pause of the process does not count.
         let wait = waits.read.max(waits.write);
         self.blocked = if wait >= CHECK_INTERVAL {
             wait.min(self.blocked + CHECK_INTERVAL)
@@ -60,16 +63,19 @@ impl Machine {
         self.probe = self.probe.map(|waited| waited + CHECK_INTERVAL);
         self.age += CHECK_INTERVAL;
 
+        // A probe starts only when a call has waited for `SUSPICIOUS`, so that time counts too.
+        let is_probe_overdue = self.probe.is_some_and(|waited| waited + SUSPICIOUS >= timeout);
         // A disk may complete the probe, and still retry one bad sector for minutes.
-        let hangs = self.probe.is_some_and(|waited| waited + SUSPICIOUS >= timeout)
-            || self.blocked >= timeout.max(SUSPICIOUS) * 2;
+        let is_blocked_too_long = self.blocked >= timeout.max(SUSPICIOUS) * 2;
+        let hangs = is_probe_overdue || is_blocked_too_long;
         let answers = self.probe.is_none() && wait < SUSPICIOUS;
+
         match self.health {
             Health::Healthy | Health::Recovering if hangs => {
                 // The recovery time doubles with each hang.
                 let is_first = self.health == Health::Healthy && self.age >= FORGIVEN;
                 let doubled = if is_first { Duration::ZERO } else { self.recovery * 2 };
-                self.recovery = doubled.clamp(RECOVERY[0], RECOVERY[1]);
+                self.recovery = doubled.clamp(RECOVERY_MIN, RECOVERY_MAX);
                 self.enter(Health::Hung);
             }
             Health::Hung if answers => self.enter(Health::Recovering),
@@ -79,12 +85,12 @@ impl Machine {
             _ => {}
         }
 
-        let is_wanted = self.health == Health::Recovering || wait.max(waits.long) >= SUSPICIOUS;
-        let starts = is_wanted && self.probe.is_none();
-        if starts {
+        let needs_probe = self.health == Health::Recovering || wait.max(waits.long) >= SUSPICIOUS;
+        let starts_probe = needs_probe && self.probe.is_none();
+        if starts_probe {
             self.probe = Some(Duration::ZERO);
         }
-        starts
+        starts_probe
     }
 
     /// Records that the probe has ended, with or without an error.

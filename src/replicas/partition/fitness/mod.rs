@@ -52,6 +52,16 @@ struct FailedWrites {
     last: Instant,
 }
 
+impl FailedWrites {
+    /// Whether the writes have failed for long enough, until recently, and the log still ends at
+    /// `log_end` as it did then.
+    fn is_obstacle(&self, log_end: Offset) -> bool {
+        self.end == log_end
+            && self.last - self.first >= FAILING_MIN
+            && self.last.elapsed() < FAILING_MAX
+    }
+}
+
 impl Fitness {
     /// Whether a write has failed within the last `period`.
     fn has_failed_within(&self, period: Duration) -> bool {
@@ -70,14 +80,9 @@ pub fn all_yield(partition: &PartitionRegistration) -> bool {
 }
 
 impl Replica {
-    /// The reason why this replica cannot serve, although it is not offline. Never waits for the disk.
+    /// Returns the most serious reason why this replica cannot serve, although it is not offline.
+    /// Returns `None` if it can serve, or is offline. Never waits for the disk.
     pub fn obstacle(&self, table: &PartitionTable, logs: &LogManager) -> Option<Obstacle> {
-        let is_failing = |failed: &FailedWrites| {
-            failed.end == self.shared_view().log_end_offset()
-                && failed.last - failed.first >= FAILING_MIN
-                && failed.last.elapsed() < FAILING_MAX
-        };
-
         if self.is_offline() {
             None
         } else if self.stays_away() {
@@ -86,7 +91,7 @@ impl Replica {
             Some(Obstacle::Key)
         } else if self.fitness.is_waiting.load(Ordering::Acquire) {
             Some(Obstacle::Waiting)
-        } else if self.fitness.failing.lock().as_deref().is_some_and(is_failing) {
+        } else if self.keeps_failing_to_write() {
             Some(Obstacle::Writes)
         } else if self.locked_by().is_some() {
             Some(Obstacle::OldKey)
@@ -95,6 +100,13 @@ impl Replica {
         } else {
             None
         }
+    }
+
+    fn keeps_failing_to_write(&self) -> bool {
+        let failing = self.fitness.failing.lock();
+        failing
+            .as_deref()
+            .is_some_and(|failed| failed.is_obstacle(self.shared_view().log_end_offset()))
     }
 
     /// The topic's master key, if this node lacks it.

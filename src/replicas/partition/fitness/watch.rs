@@ -1,4 +1,6 @@
-//! Finds the replicas with an obstacle, and tells the controller of their steps.
+//! Finds the replicas with an *obstacle*: a reason why they cannot serve, such as a hung disk or a
+//! missing master key. Such a replica *yields*: it asks the controller to take it out of the
+//! in-sync set and let another one lead, until the obstacle is gone.
 //!
 //! All replicas are searched only after something has changed, so an idle node pays nothing for their number.
 
@@ -39,11 +41,13 @@ impl Watch {
     /// check follows after `interval`.
     pub(in crate::partition) fn check(&mut self, spec: &DiskWatchSpec, interval: Duration) {
         let image = spec.image.load_full();
-        let keys = spec.logs.master_keys().changes();
-        let (before, keys_before) = std::mem::replace(&mut self.searched, (image.clone(), keys));
-        let is_same =
+        let key_changes = spec.logs.master_keys().changes();
+        let (before, key_changes_before) =
+            std::mem::replace(&mut self.searched, (image.clone(), key_changes));
+        let is_same_metadata =
             image.topics.is_same(&before.topics) && image.configs.is_same(&before.configs);
-        // `count` visits all devices, and so clears all their flags.
+        // A device is flagged when one of its replicas may have a new obstacle. `count` visits all
+        // devices, and so clears all their flags, which `any` would not.
         let suspect_disks = spec
             .logs
             .devices()
@@ -51,20 +55,20 @@ impl Watch {
             .filter(|device| device.take_flag() || device.health() != Health::Healthy)
             .count();
 
-        let obstacle = |replica: &Replica| replica.obstacle(&spec.table, &spec.logs);
-        if suspect_disks > 0 || !is_same || keys != keys_before {
-            let is_troubled = |replica: &Replica| {
+        if suspect_disks > 0 || !is_same_metadata || key_changes != key_changes_before {
+            let troubled = spec.table.filtered(|replica| {
                 replica.status() == Status::Yielding
-                    || (!replica.is_alone() && obstacle(replica).is_some())
-            };
-            for replica in spec.table.filtered(is_troubled) {
+                    || (!replica.is_alone() && replica.obstacle(&spec.table, &spec.logs).is_some())
+            });
+            for replica in troubled {
                 self.troubled.entry(replica.id).or_default();
             }
         }
 
+        // Act on each listed replica, and drop those that are gone or can serve again.
         self.troubled.retain(|id, trouble| {
             let Some(replica) = spec.table.get(id) else { return false };
-            let Some(obstacle) = obstacle(&replica) else {
+            let Some(obstacle) = replica.obstacle(&spec.table, &spec.logs) else {
                 step_back(spec, &replica);
                 return false;
             };
@@ -89,7 +93,8 @@ impl Trouble {
     ) {
         let config = spec.config.load();
         let me = config.node_id();
-        // No follower can be heard while the log is not open.
+        // How long a leader waits for a fetch from a successor. No follower can be heard while the
+        // log is not open.
         let patience_ms = replica.open_view().map_or(0, |_| config.broker_session_timeout_ms());
         let facts = Facts {
             obstacle,
@@ -101,12 +106,15 @@ impl Trouble {
             patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
         };
 
-        // Only fetches count that came after followers with the same obstacle would have stopped.
+        // Followers with the same obstacle stop fetching within `FETCHES_END`. Only a recent fetch
+        // from after that time shows that another replica works.
         let recently = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
         let since = spec.clock.monotonic() - recently.as_millis() as Millis;
         match decide(facts, || replica.hears_others(since)) {
+            // Report once for each partition epoch. A report that could not be queued is repeated.
             Some(Step::Yield) if self.reported_in != Some(partition.partition_epoch) => {
-                if replica.set_yielding(true) {
+                let has_begun_to_yield = replica.set_yielding(true);
+                if has_begun_to_yield {
                     tracing::warn!(partition = %replica.name, cause = obstacle.text(), "the replica cannot serve, and leaves the leadership to others");
                 }
                 if reporter(spec).report(replica, Occasion::Resignation) {

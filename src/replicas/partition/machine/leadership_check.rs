@@ -90,13 +90,14 @@ impl Machine {
             return Some(false);
         }
         let electable: Vec<NodeId> = self.electable().collect();
-        let has_answered = |(id, wanted): &(NodeId, u64)| {
-            let follower = self.followers.iter().find(|follower| follower.id == *id);
+        let all_have_answered = check.wanted.iter().all(|(id, round_trips)| {
             // A replica that the controller removed from the ISR while this node led need not answer.
             !electable.contains(id)
-                || follower.is_none_or(|follower| follower.round_trips.count >= *wanted)
-        };
-        check.wanted.iter().all(has_answered).then_some(true)
+                || self
+                    .follower(*id)
+                    .is_none_or(|follower| follower.round_trips.count >= *round_trips)
+        });
+        all_have_answered.then_some(true)
     }
 
     /// Whether a leadership check waits for the next fetch of this follower.

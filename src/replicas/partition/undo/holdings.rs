@@ -1,4 +1,9 @@
-//! Lists the folders that a broker keeps for `vltava undo`, and adds those of coordinators.
+//! Lists what a broker has for `vltava undo`, which takes back deletions of topics, records and
+//! offsets within a time window.
+//!
+//! Deleted records stay in *folders* on the disk, each with a *note* that says what was deleted and
+//! why. A coordinator writes folders with only a note, of the offsets or transactions that it has
+//! lost; this file adds those too. An *act* is the metadata's entry for a destructive change.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -46,17 +51,21 @@ pub async fn holdings(
                 holdings.unnoted.extend(contents.unnoted);
                 holdings.traces.extend(contents.traces);
             }
+            // The tool must learn that this directory may have more than the list shows.
             _ => holdings.unread.push(logs.dirs()[log_dir].path().display().to_string()),
         }
     }
 
     holdings.unreadable = unreadable(table, logs, since);
+    // A coordinator's note that cannot be read is as good as missing, so the notes count as
+    // complete only after its time.
     for kept in &logs.kept() {
         if kept.is_unreadable && is_internal_topic(&kept.partition.topic) {
             holdings.notes_from = holdings.notes_from.max(Some(kept.since.saturating_add(1)));
         }
     }
 
+    // For the traced topic, add each log's start, and whether the object store has any records.
     for replica in table.filtered(|replica| Some(&*replica.name.topic) == traced) {
         holdings.starts.push((
             replica.id.topic_id,
@@ -65,14 +74,16 @@ pub async fn holdings(
         ));
     }
     if let Some((tier, topic)) = table.tier().zip(traced) {
-        let is_deletion =
-            |act: &Act| matches!(&act.change, Change::Topic(deleted) if deleted.name == topic);
-        let is_known =
-            image.topics.by_name(topic).is_some() || holdings.acts.values().any(is_deletion);
+        let is_known = image.topics.by_name(topic).is_some()
+            || holdings.acts.values().any(|act| deletes_topic(act, topic));
         holdings.in_store = purge::in_store(tier, topic, is_known).await;
     }
     holdings.topics = topics(image, &holdings.held, traced);
     holdings
+}
+
+fn deletes_topic(act: &Act, topic: &str) -> bool {
+    matches!(&act.change, Change::Topic(deleted) if deleted.name == topic)
 }
 
 /// The part of [`Holdings`] that comes from one log directory.
@@ -82,9 +93,11 @@ struct DirContents {
     traces: Vec<String>,
 }
 
-/// Reads the folders of one log directory. Returns `None` if its disk fails or is stuck.
-/// `undo_from` is the time at which undo was switched on; the other parameters are as for
-/// [`holdings`].
+/// Reads the folders of one log directory, and finds the replicas there that may lack a note.
+/// Returns `None` if its disk fails or is stuck.
+///
+/// `traced` is the topic whose deleted records are searched for, if any. The undo window begins at
+/// `since`, and undo was switched on at `undo_from`.
 async fn read_log_dir(
     table: &PartitionTable,
     logs: &Arc<LogManager>,
@@ -95,10 +108,11 @@ async fn read_log_dir(
     undo_from: Millis,
 ) -> Option<DirContents> {
     let device = &logs.devices()[log_dir];
+    // Find the replicas that have folders, so that only their logs must be opened.
     let mut replicas =
         table.filtered(|replica| replica.log_dir() == log_dir && !replica.is_offline());
     let manager = logs.clone();
-    let with_folders = device.run(move || {
+    let searching = device.run(move || {
         replicas.retain(|replica| {
             manager
                 .path_of(log_dir, &replica.name)
@@ -107,12 +121,13 @@ async fn read_log_dir(
         });
         replicas
     });
-    let with_folders = with_folders.await.unwrap_or_default();
+    let with_folders = searching.await.unwrap_or_default();
 
     let traced_replicas = table
         .filtered(|replica| replica.log_dir() == log_dir && Some(&*replica.name.topic) == traced);
     for replica in with_folders.iter().chain(&traced_replicas) {
-        // The offsets of a log are known only while it is open.
+        // Open the log, because its offsets are known only then. A log that does not open is left
+        // out below.
         drop(device.unless_stuck(replica.view()).await);
     }
 
@@ -125,7 +140,8 @@ async fn read_log_dir(
             topic.map(|topic| purge::find_traces(&logs, log_dir, &topic, &traced_replicas));
         let mut held = read_orphan_folders(&logs, log_dir, &image, since)?;
         held.extend(read_replica_folders(&logs, log_dir, &with_folders, &image)?);
-        // Paused deletions keep notes beyond the window.
+        // While deletions are paused, notes stay beyond the window. Missing ones matter that far
+        // back.
         let oldest = held.iter().map(|held| held.note.since).fold(since, Millis::min);
         let unnoted = unnoted::find(&logs, &image, &all_replicas, oldest, undo_from);
         let traces = traces.transpose()?.unwrap_or_default();
@@ -138,9 +154,13 @@ async fn read_log_dir(
 fn topics(image: &Image, held: &[Held], traced: Option<&str>) -> Vec<Topic> {
     let mut names: Vec<_> =
         held.iter().map(|held| held.note.topic.as_str()).chain(traced).collect();
-    let is_left_out =
-        |name: &&str| undo::obstacle(image, name).is_some() && !is_internal_topic(name);
-    names.extend(image.topics.iter().map(|topic| &*topic.name).filter(is_left_out));
+    let without_undo = image
+        .topics
+        .iter()
+        .map(|topic| &*topic.name)
+        .filter(|name| undo::obstacle(image, name).is_some() && !is_internal_topic(name));
+    names.extend(without_undo);
+
     names.sort_unstable();
     names.dedup();
     names
@@ -174,15 +194,22 @@ fn read_orphan_folders(
 ) -> io::Result<Vec<Held>> {
     let disk = &**logs.files();
     let mut notes = Vec::new();
+    // The logs of deleted topics have their note in their own directory.
     for kept in logs.review_deleted(log_dir).into_iter().filter(|kept| !kept.is_unreadable) {
         notes.extend(files::read_note(disk, &kept.path)?.map(|note| (kept.path, note)));
     }
+
+    // A stray is a partition's directory that no replica uses. It may still have folders with
+    // notes.
     for stray in &logs.kept() {
         if stray.log_dir == log_dir && stray.kind == Kind::Stray && logs.confirm_kept(stray) {
-            let recent = files::folders(disk, &stray.path)?
-                .into_iter()
-                .filter(|folder| folder.since >= since);
-            notes.extend(recent.filter_map(|folder| Some((stray.path.clone(), folder.note?))));
+            for folder in files::folders(disk, &stray.path)? {
+                if folder.since >= since
+                    && let Some(note) = folder.note
+                {
+                    notes.push((stray.path.clone(), note));
+                }
+            }
         }
     }
 
@@ -240,9 +267,11 @@ fn read_replica_folders(
         logs.note_folders(log_dir, &replica.name);
 
         for (index, folder) in folders.iter().enumerate() {
-            let Some(written) = &folder.note else { continue };
-            let mut note = written.clone();
+            let Some(original) = &folder.note else { continue };
+            let mut note = original.clone();
             let mut taken_to = None;
+            // The note has the offsets that were deleted. Narrow them to those that are still on
+            // the disk without a gap. A coordinator's note has no records.
             if !is_internal_topic(&note.topic) {
                 let front = Front::of(disk, &dir, &folders[index..], view.log_start_offset())?;
                 note.start = front.offsets.start;
@@ -250,7 +279,9 @@ fn read_replica_folders(
                 taken_to = (front.taken_to > note.end).then_some(front.taken_to);
             }
 
-            let given_up = (note.start - written.start).max(0);
+            // The number of offsets that can no longer be restored, as when the disk needed the
+            // room.
+            let given_up = (note.start - original.start).max(0);
             let epoch = Some(partition.leader_epoch);
             let is_complete = replica.history().is_complete;
             if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
@@ -306,6 +337,8 @@ pub fn keep_note(
     let mut recent =
         Vec::from_iter(paths[paths.len().saturating_sub(RECENT_MAX)..].iter().filter_map(read));
 
+    // A series is the notes on the same group and partitions, as from an application that keeps
+    // seeking. It must not crowd out all other notes.
     let is_alike = |note: &Note| series(&cause).is_some() && series(&note.cause) == series(&cause);
     let alike =
         Vec::from_iter(recent.iter().filter(|folder| folder.note.as_ref().is_some_and(is_alike)));
@@ -315,6 +348,7 @@ pub fn keep_note(
         // its last ones the state before a fresh mistake.
         to_remove = Some(alike[SERIES_MAX / 2].path.clone());
     } else if paths.len() >= NOTES_MAX {
+        // Drop the oldest note, and record that the notes are complete only after its time.
         to_remove = paths.first().cloned();
         kept_from = kept_from.max(paths.first().and_then(read).map(|oldest| oldest.since + 1));
     }

@@ -1,4 +1,6 @@
-//! The replicas' part of `vltava undo`: decides which deleted records are kept, and gives them to a restored topic.
+//! The replicas' part of `vltava undo`, which takes back a deletion within `undo.window.ms`.
+//! Deleted records are *kept* on the disk for that time, each folder with a *note* that describes
+//! it. This file decides which records are kept, and gives them to a restored topic.
 //!
 //! [`vltava_log::undo`] has the files, `kept` ends their time, `holdings` lists them, and `purge` erases them.
 //! `unnoted` and `unreadable` find what that list may lack.
@@ -54,17 +56,21 @@ impl PartitionManager {
         Undo { logs, table, config, clock: self.spec.clock.clone() }
     }
 
-    /// Updates the list of changes of retentions and policies that can still be undone. Returns
-    /// those that have entered or left the list.
+    /// Updates the list of "limits": the changes of a retention or a cleanup policy that can still
+    /// be undone, so that the records which they delete must be kept. Returns the changes that have
+    /// entered or left the list.
     pub(super) fn update_limits(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
         let window_ms = self.spec.config.load().undo_window_ms();
+        // `None` while deletions are paused. No change leaves the window then.
         let now = self.spec.table.deletions().expiry_time(&self.spec.clock);
         let is_in_window = |time: Millis| {
             window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
         };
 
+        // Keep track of the entries that a later release has written, and this one cannot read.
         unreadable::follow(&self.spec.table, before, image);
         let was_switched_on = window_ms > 0 && self.config.undo_window_ms() == 0;
+        // The existing replicas have kept nothing before this moment.
         if was_switched_on && !self.spec.table.is_empty() {
             self.spec.table.undo_from.store(self.spec.clock.now(), Ordering::Relaxed);
         }
@@ -112,17 +118,19 @@ impl PartitionManager {
         settings.restored_in = source.map(|source| source.epoch);
         settings.gaps_until = self.reused_names.gaps_until(topic);
 
+        // Name the newest change of retention or policy that applies to the topic.
         for (key, time, limits) in &self.limits {
             let changed = undo::applying(limits, image, topic, &node);
             if changed.is_empty() {
                 continue;
             }
-            let was_compacted =
-                limits.values.iter().filter(|(key, _)| key.ends_with("policy")).any(
-                    |(_, (before, _))| {
-                        before.as_ref().is_some_and(|policy| policy.contains("compact"))
-                    },
-                );
+            // If the change has switched compaction on, what the cleaner removes must be kept too.
+            let was_compacted = limits
+                .values
+                .iter()
+                .filter(|(key, _)| key.ends_with("policy"))
+                .filter_map(|(_, (value_before, _))| value_before.as_ref())
+                .any(|policy| policy.contains("compact"));
             settings.keeps_compacted |= changed.contains(&"cleanup.policy") && !was_compacted;
             settings.limits = Some((key.clone(), *time));
         }
@@ -140,8 +148,9 @@ pub(super) struct Undo {
 }
 
 impl Undo {
-    /// Logs the end of a deleted topic's replica, and writes a note into its directory if that must
-    /// survive a restart: because the topic may be restored, or has a long `file.delete.delay.ms`.
+    /// Writes a line in the node's log for the replica of a deleted topic. Also writes a note into
+    /// its directory if that must survive a restart: because the topic may be restored, or has a
+    /// long `file.delete.delay.ms`. Does nothing if the topic still exists.
     pub(super) async fn note_deletion(&self, replica: &Arc<Replica>) {
         let image = self.table.image.load();
         let topic_id = replica.id.topic_id;
@@ -154,11 +163,14 @@ impl Undo {
         let must_stay = may_return
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
         let is_complete = replica.history().is_complete;
-        let epoch = (!may_return).then_some(NONE);
+        // The last epoch of a log that may be restored is found later, when the log is checked.
+        // `None` asks for that check.
+        let epoch = if may_return { None } else { Some(NONE) };
         let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
 
         let note = move |log: &mut Log| {
+            // A test can make the node pause or panic here.
             #[cfg(debug_assertions)]
             vltava_runtime::faults::pass("keep", &log.topic_partition().topic);
             let partition = log.topic_partition();
@@ -171,6 +183,7 @@ impl Undo {
             }
         };
 
+        // Writing the note waits for the disk, which the partition's thread must not.
         let noted = if must_stay {
             replica.with_log_blocking(note).await
         } else {
@@ -259,15 +272,18 @@ impl Undo {
         Ok(())
     }
 
-    /// Gives a replica of a restored topic its kept records before its log is opened. Returns their
-    /// note as long as [`LogManager::finish_restored`] has not run on the log. Waits for the disk.
+    /// Gives a replica of a restored topic its kept records before its log is opened. Waits for the
+    /// disk.
     ///
-    /// Fails if the replica would lead, and its kept records are gone.
+    /// Returns the note of these records and the description of their log, as long as
+    /// [`LogManager::finish_restored`] has not run on it. Returns `None` otherwise, and for a topic
+    /// that was not restored. Fails if the replica would lead, and its kept records are gone.
     pub(super) fn restore(&self, replica: &Replica) -> Result<Option<(Note, Whole)>, Error> {
         let logs = &self.logs;
         let log_dir = replica.log_dir();
         let name = &replica.name;
         let id = replica.id.topic_id;
+        // `source` says from which topic the records come. An ordinary topic has none.
         let Some(source) = undo::source(&self.table.image.load(), id) else {
             self.check_without_source(replica)?;
             return Ok(None);
@@ -276,7 +292,9 @@ impl Undo {
             self.make_way(replica)?;
         }
 
-        // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
+        // Find out whether this replica is the first leader. It is the only one in sync before its
+        // log exists. After a crash it is not in sync, but it is the first replica, and nobody has
+        // led.
         let history = replica.history();
         let is_new = replica.leader_epoch() - 1 <= source.epoch;
         let leads = history.is_complete || (history.is_first_of_leaderless && is_new);
@@ -307,7 +325,8 @@ impl Undo {
             }
         }
 
-        // The other replicas would cut their copies. Later on, an operator may empty a single replica on purpose.
+        // A leader without the records would make the other replicas truncate their copies. But
+        // later on, an operator may empty the only replica of a partition on purpose.
         let needs_records =
             leads && source.end(name.partition) > 0 && (is_new || !replica.is_alone());
         if needs_records && logs.stray_of(name, id).is_none() && is_missing()? {

@@ -1,4 +1,5 @@
-//! Finds the replicas that may have lost a note, so that a missing folder does not prove that no
+//! `vltava undo` finds deleted records by the *notes* that brokers write beside them. This file
+//! finds the replicas that may have lost a note, so that a missing folder does not prove that no
 //! records of their partition were deleted.
 //!
 //! Only the leader notes a DeleteRecords. If its disk is lost, the only signs are a new replica, or one too few.
@@ -14,7 +15,8 @@ use vltava_metadata::{Image, undo};
 use vltava_protocol::types::Millis;
 use vltava_protocol::undo::Unnoted;
 
-/// The replicas that may lack a note from after `since`. Undo was off before `undo_from`. Waits for the disk.
+/// Returns those of `replicas` that may lack a note from after `since`, each with the time before
+/// which its notes may be missing. Undo was off before `undo_from`. Waits for the disk.
 pub(super) fn find(
     logs: &LogManager,
     image: &Image,
@@ -22,7 +24,7 @@ pub(super) fn find(
     since: Millis,
     undo_from: Millis,
 ) -> Vec<Unnoted> {
-    let mut factors = BTreeMap::new();
+    let mut factor_by_topic = BTreeMap::new();
     let mut unnoted = Vec::new();
     for replica in replicas {
         let name = &replica.name;
@@ -32,18 +34,21 @@ pub(super) fn find(
         };
         // A complete log that starts at 0 proves that nothing was deleted.
         let is_whole = start == Some(0) && !replica.is_offline() && replica.history().is_complete;
+        // A topic for which undo is impossible has no notes anyway.
         if is_whole || undo::obstacle(image, &name.topic).is_some() {
             continue;
         }
 
         let Some(topic) = image.topics.by_id(replica.id.topic_id) else { continue };
         let Some(partition) = topic.partition(name.partition) else { continue };
+        // A partition with fewer replicas than others of its topic may have lost the one with the
+        // note.
         let registered =
             partition.replicas.iter().filter(|id| image.cluster.broker(**id).is_some()).count();
-        let lacks_replica =
-            registered < *factors.entry(topic.id).or_insert_with(|| replication_factor(topic));
+        let lacks_replica = registered
+            < *factor_by_topic.entry(topic.id).or_insert_with(|| replication_factor(topic));
 
-        // The time before which notes may be missing.
+        // The time before which notes may be missing. `Millis::MAX` means that any may be.
         let noted =
             logs.path_of(replica.log_dir(), name).and_then(|dir| noted_from(&**logs.files(), &dir));
         let before = match noted {

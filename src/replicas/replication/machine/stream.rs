@@ -1,5 +1,6 @@
-//! The partitions of a fetcher during a stream (`protocol::stream`), where records arrive while earlier ones are being
-//! written.
+//! The partitions of a fetcher during a stream (`protocol::stream`). Over a long round trip, a
+//! follower sends further fetches before the earlier ones are answered, and the leader goes on from
+//! where its last response ended. So records arrive while earlier ones are being written.
 //!
 //! A stream is only for the usual case: all partitions have caught up, and only append. Anything
 //! else is a reason to stop it. The link then ends the stream, the records that wait here are
@@ -95,12 +96,14 @@ impl Machine {
             return;
         };
 
+        // The leader says at which position the log must be after these records.
         let sent = Sent::of(&data);
         let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
         self.stop_reason.note(data.error_code != 0, "a partition has an error");
         self.stop_reason.note(data.diverging_epoch.epoch >= 0, "the logs diverge");
         self.stop_reason.note(has_records != sent.is_some(), "records and position do not match");
-        if self.stop_reason.0.is_some() {
+        let StopReason(stop_reason) = self.stop_reason;
+        if stop_reason.is_some() {
             return;
         }
 
@@ -109,6 +112,7 @@ impl Machine {
             return self.write(id, data, sent.unwrap_or(here), now);
         };
 
+        // The log is still writing. Collect the records, and keep only the newest of the offsets.
         let records = data.records.take().unwrap_or_default();
         busy.records.extend_from_slice(&records);
         let before = busy.next.as_ref().map_or(busy.goal, |(_, sent)| *sent);
