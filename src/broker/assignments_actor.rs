@@ -173,11 +173,14 @@ impl Assignments {
         self.watch.detail(format!("{} replicas to report", self.pending.count()));
 
         let (state, broker_epoch) = *self.spec.standing.borrow();
-        let supported = self.spec.image.load().features.metadata_version();
-        if !supported.is_directory_assignment_supported() {
+        let metadata_version = self.spec.image.load().features.metadata_version();
+        if !metadata_version.is_directory_assignment_supported() {
             // This metadata version stores no log directories, so confirm all waiting moves at once.
             let waiting = std::mem::take(&mut self.pending).waiting;
-            return waiting.into_values().flatten().for_each(confirm);
+            for stored in waiting.into_values().flatten() {
+                confirm(stored);
+            }
+            return;
         }
         if state != State::Running {
             return self.send_later(BACKOFF, ctx);
@@ -205,6 +208,7 @@ impl Assignments {
                     );
                     BACKOFF
                 }
+                // No controller has answered. The reports stay pending.
                 Err(_) => BACKOFF,
             };
             actor.send_later(wait, ctx);

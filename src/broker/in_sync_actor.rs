@@ -128,6 +128,7 @@ impl InSync {
         ctx.spawn(wrap_future::<_, Self>(asked).map(move |answer, actor, ctx| {
             actor.busy = false;
             actor.answered(sent, answer);
+            // Proposals that must be repeated, or have come meanwhile, wait for a short backoff.
             let wait = if actor.pending.is_empty() { Duration::ZERO } else { BACKOFF };
             actor.send_later(wait, ctx);
         }));
@@ -187,16 +188,21 @@ pub fn request<'a>(
 ) -> AlterPartitionRequest {
     let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
     for (partition, proposal) in proposals {
-        let state = |&(id, epoch): &(NodeId, i64)| BrokerState {
-            broker_id: id,
-            broker_epoch: if id == broker_id { broker_epoch } else { epoch },
-            ..Default::default()
-        };
+        let new_isr_with_epochs = proposal
+            .isr
+            .iter()
+            .map(|&(id, epoch)| BrokerState {
+                broker_id: id,
+                broker_epoch: if id == broker_id { broker_epoch } else { epoch },
+                ..Default::default()
+            })
+            .collect();
         topics.entry(partition.topic_id).or_default().push(PartitionData {
             partition_index: partition.partition,
             leader_epoch: proposal.leader_epoch,
             partition_epoch: proposal.partition_epoch,
-            new_isr_with_epochs: proposal.isr.iter().map(state).collect(),
+            new_isr_with_epochs,
+            // An extension of Vltava's: the records of earlier epochs that the leader will commit.
             unknown_tags: proposal.inherited.map(Inherited::to_tags).unwrap_or_default(),
             ..Default::default()
         });

@@ -227,7 +227,8 @@ impl Lifecycle {
         if self.registered { self.epoch } else { -1 }
     }
 
-    /// Handles one event, and returns what the actor shall do.
+    /// Handles one event, and returns what the actor shall do. An event that sets `urgent` makes
+    /// the next request leave at once.
     pub(crate) fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         let mut effects = Vec::new();
         match event {
@@ -237,6 +238,7 @@ impl Lifecycle {
                 self.urgent = true;
             }
             Event::Registered(Ok(epoch)) => self.on_registered(epoch, now),
+            // The controller has answered a heartbeat.
             Event::Heard(Ok(status)) => self.on_heartbeat_response(status, now, &mut effects),
             Event::Registered(Err(code)) | Event::Heard(Err(code)) => {
                 self.on_failure(Some(code), now)
@@ -256,8 +258,10 @@ impl Lifecycle {
                 self.urgent |= self.sees_own_registration() && dirs != self.cordoned_dirs;
                 self.cordoned_dirs = dirs;
             }
+            // Elections wait for the new report on the logs of partitions without a leader.
             Event::Surveyed => self.urgent |= self.registered,
             Event::Changed => {
+                // The content of the registration has changed, so register again.
                 self.registered = false;
                 self.urgent = true;
             }
@@ -313,6 +317,8 @@ impl Lifecycle {
 
         // If `urgent` is set, the heartbeat predates the shutdown request, so its response says nothing about it.
         if self.state == State::PendingControlledShutdown && !self.urgent {
+            // The controller still answers, so put off the time at which the broker stops without
+            // it.
             self.stops_alone_at = now + self.settings.heartbeat_timeout_ms();
             if status.should_shut_down {
                 self.enter(State::ShuttingDown, effects);
@@ -376,7 +382,8 @@ impl Lifecycle {
         if self.in_flight {
             return;
         }
-        if !std::mem::take(&mut self.urgent) && now < self.next_at {
+        let is_urgent = std::mem::take(&mut self.urgent);
+        if !is_urgent && now < self.next_at {
             let wake_at = self.next_at.min(self.deadline).min(self.stops_alone_at);
             effects.push(Effect::WakeAt(wake_at));
             return;

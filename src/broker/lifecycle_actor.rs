@@ -118,6 +118,12 @@ impl LifecycleActor {
         }
     }
 
+    /// The broker's state, as last published to the rest of the node.
+    fn state(&self) -> State {
+        let (state, _) = *self.spec.standing.borrow();
+        state
+    }
+
     /// Whether the cluster has started to support log directories since the broker registered (KIP-858).
     fn lacks_dirs(&self, image: &Image) -> bool {
         let me = image.cluster.brokers.get(&self.spec.node_id);
@@ -171,7 +177,9 @@ impl LifecycleActor {
                 offline_dirs,
                 cordoned_dirs,
             } => {
-                // Others connect as soon as this heartbeat has unfenced the broker.
+                // Others connect as soon as this heartbeat has unfenced the broker, so let
+                // connections queue. A broker's epoch is the offset of its registration in the
+                // metadata log.
                 if !want_fence && metadata_offset >= epoch {
                     self.admit(Admission::Queue);
                 }
@@ -179,6 +187,7 @@ impl LifecycleActor {
                     broker_id: self.spec.node_id,
                     broker_epoch: epoch,
                     current_metadata_offset: metadata_offset,
+                    // A broker whose metadata disk hangs gets no updates, and must not serve.
                     want_fence: want_fence || (self.spec.metadata_disk_hangs)(),
                     want_shut_down,
                     offline_log_dirs: offline_dirs,
@@ -235,8 +244,9 @@ impl LifecycleActor {
             let is_registered = matches!(event, Event::Registered(Ok(_)));
             actor.step(event, ctx);
 
+            // A broker whose heartbeats were refused has a new epoch now, without entering a new
+            // state.
             if is_registered && actor.refusal.take().is_some() {
-                // The broker has a new epoch without entering a new state.
                 actor.spec.standing.send_modify(|(_, epoch)| *epoch = actor.machine.epoch());
             }
             // The listeners may have changed during the request.
@@ -260,8 +270,9 @@ impl LifecycleActor {
         }
     }
 
-    /// Renews the report on the ends of the logs without a leader, in the background. A new end
-    /// makes the next heartbeat leave at once.
+    /// Finds out, in the background, where this broker's logs end for the partitions without a
+    /// leader. The heartbeats report that, so that the controller can elect the best copy. A new
+    /// end makes the next heartbeat leave at once.
     fn survey(&mut self, ctx: &mut Context<Self>) {
         if self.is_surveying {
             return;
@@ -284,6 +295,8 @@ impl LifecycleActor {
             if has_news {
                 actor.step(Event::Surveyed, ctx);
             }
+            // Go on if time ran out before all logs were asked, or the metadata has changed
+            // meanwhile.
             if !is_whole || !topics.is_same(&actor.topics) {
                 actor.survey(ctx);
             }
@@ -301,8 +314,9 @@ impl LifecycleActor {
         })
     }
 
-    /// Sends a heartbeat with the reports for the healer and for elections, and passes the answer
-    /// to the state machine.
+    /// Sends a heartbeat, and passes the answer to the state machine. Two reports go with it in
+    /// tagged fields: one for the healer, which rebalances replicas, and the ends of the logs
+    /// without a leader, for elections.
     fn heartbeat(&self, mut request: BrokerHeartbeatRequest, ctx: &mut Context<Self>) {
         self.spec.healer.attach_report(&mut request.unknown_tags);
         log_ends::attach(&mut request.unknown_tags, &self.log_ends);
@@ -312,6 +326,7 @@ impl LifecycleActor {
 
         ctx.spawn(wrap_future::<_, Self>(asked).map(|answer, actor, ctx| {
             let event = match answer {
+                // A timeout, or no controller could be reached.
                 Err(_) | Ok(Err(_)) => Event::Unanswered,
                 Ok(Ok(response)) => {
                     Event::Heard(check_error_code(response.error_code).map(|()| Standing {
@@ -396,16 +411,16 @@ impl Handler<Published> for LifecycleActor {
         }
 
         self.step(Event::Awaited(self.is_awaited(&published.image)), ctx);
+        // Serve clients once the broker's own metadata shows it as unfenced.
         let me = published.image.cluster.brokers.get(&self.spec.node_id);
         if me.is_some_and(|me| me.epoch == self.machine.epoch() && !me.fenced) {
             self.admit(Admission::Serve);
         }
 
-        let topics = std::mem::replace(&mut self.topics, published.image.topics.clone());
-        // The replicas start with the image that has the registration, in which no topic need have changed.
-        if self.may_need_survey(&topics, &self.topics)
-            || self.spec.standing.borrow().0 != State::Running
-        {
+        // Report the ends of the logs without a leader, if these may have changed. The replicas
+        // start with the image that has the registration, in which no topic need have changed.
+        let topics_before = std::mem::replace(&mut self.topics, published.image.topics.clone());
+        if self.may_need_survey(&topics_before, &self.topics) || self.state() != State::Running {
             self.survey(ctx);
         }
 

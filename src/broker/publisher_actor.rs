@@ -173,9 +173,9 @@ pub struct Publisher {
 impl Publisher {
     /// A publisher that has received no state.
     pub fn new(spec: PublisherSpec, watch: DeathWatch) -> Self {
-        let subscriber = |port: &Port<Published>| Subscriber::new(port.clone());
-        let subscribers = spec.subscribers.iter().map(subscriber).collect();
-        let partitions = spec.partitions.as_ref().map(|partitions| subscriber(&partitions.port));
+        let subscribers = spec.subscribers.iter().cloned().map(Subscriber::new).collect();
+        let partitions =
+            spec.partitions.as_ref().map(|partitions| Subscriber::new(partitions.port.clone()));
         let now = spec.clock.monotonic();
         let schedule = SnapshotSchedule::new(spec.snapshot_bytes, spec.snapshot_interval_ms, now);
         Self {
@@ -281,9 +281,11 @@ impl Publisher {
     /// and then publishes it.
     fn wait_for_partitions(&mut self, change: Change, deadline: Instant, ctx: &mut Context<Self>) {
         let (Some(partitions), Some(spec)) = (&mut self.partitions, &self.spec.partitions) else {
+            // A node that is only a controller has no partitions.
             return self.show(&change, ctx);
         };
-        if !partitions.catch_up(&self.latest, Some(&change)) && Instant::now() < deadline {
+        let is_delivered = partitions.catch_up(&self.latest, Some(&change));
+        if !is_delivered && Instant::now() < deadline {
             // The partitions' manager is starting, for the first time or after a failure.
             let soon = wrap_future::<_, Self>(tokio::time::sleep(RETRY_AFTER));
             return ctx.wait(soon.map(move |(), publisher, ctx| {

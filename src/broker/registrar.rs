@@ -68,11 +68,13 @@ impl Event {
 }
 
 impl Registrar {
-    /// Handles one event.
+    /// Handles one event. Returns the order to register if that is needed and due, the time to wake
+    /// if it is not due yet, and `None` otherwise.
     pub(crate) fn step(&mut self, event: Event, now: Millis) -> Option<Effect> {
         match event {
             Event::Published { supported, registered } => {
                 self.wanted = supported && !registered;
+                // Once the metadata shows the registration, a later loss of it needs a new request.
                 self.accepted &= self.wanted;
             }
             Event::Accepted => {

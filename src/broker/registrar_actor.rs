@@ -74,6 +74,7 @@ impl RegistrarActor {
                     tracing::warn!(code, "the controller's registration is refused");
                     Event::Failed
                 }
+                // Warn only once: a few unanswered requests are usual during an election.
                 Err(error) if actor.unanswered == UNANSWERED_MAX => {
                     tracing::warn!(%error, "the controller's registration gets no answer; trying again");
                     Event::Failed
