@@ -70,9 +70,10 @@ impl Resolver for System {
 /// the address counts only if it resolves back to that address.
 fn canonical(host: &str, resolver: &impl Resolver) -> Option<String> {
     let address = preferred(resolver.addresses(host).into_iter())?;
-    let is_ours = |name: &String| is_useful(name) && resolver.addresses(name).contains(&address);
-    let by_address = resolver.name(address).filter(is_ours);
-    by_address.or_else(|| resolver.full_name(host).filter(|name| is_useful(name)))
+    resolver
+        .name(address)
+        .filter(|name| is_useful(name) && resolver.addresses(name).contains(&address))
+        .or_else(|| resolver.full_name(host).filter(|name| is_useful(name)))
 }
 
 /// Whether a resolver's answer is of use to other hosts: an address without a name comes back unchanged, and some

@@ -152,23 +152,26 @@ impl Levels {
         loggers.chain([(ROOT.to_owned(), root.to_owned())]).collect()
     }
 
-    /// The levels as directives for the writer of the log: later ones and those of longer paths win.
+    /// Whether a level was set at run time for the logger that covers the module `path`.
+    fn has_level(&self, path: &str) -> bool {
+        LOGGERS.iter().any(|(name, paths)| self.set.contains_key(name) && paths.contains(&path))
+    }
+
+    /// Returns the levels as one text in the syntax of `RUST_LOG`, such as
+    /// `info,vltava::raft=debug`. Later directives and those of longer paths win.
     fn directives(&self) -> String {
         // The root level, and the initial directives for single modules.
         let mut directives: Vec<String> = self.base.split(',').map(str::to_owned).collect();
         directives.retain(|directive| directive.contains('='));
         directives.insert(0, writer_level(self.root()).to_owned());
 
-        let is_set = |path: &str| {
-            LOGGERS.iter().any(|(name, paths)| self.set.contains_key(name) && paths.contains(&path))
-        };
         for (name, paths) in LOGGERS {
             for path in paths {
                 let parent = path.split_once("::").map(|(parent, _)| parent);
                 // A logger without a level of its own follows the root logger, not the one of its parent module.
                 let level = match self.set.get(name) {
                     Some(level) => level,
-                    None if parent.is_some_and(is_set) => self.root(),
+                    None if parent.is_some_and(|parent| self.has_level(parent)) => self.root(),
                     None => continue,
                 };
                 // A path with a dot is a target under Kafka's name, and no module.

@@ -1,8 +1,9 @@
 //! Wakes the tasks of another thread in groups. Carries no data: actors keep their mailboxes.
 //!
-//! Waking a thread costs two system calls and often a switch, after which it handles one partition and sleeps again. So
-//! a thread that has called [`start`] only lists the [`relayed`] tasks that it wakes elsewhere. When it has run its own
-//! ready tasks, it wakes each of their threads once. All other threads wake tasks at once.
+//! Waking a thread costs two system calls and often a context switch, after which it handles one
+//! partition and sleeps again. So a thread that has called [`start`] only lists the [`relayed`]
+//! tasks that it wakes elsewhere, in the inboxes of their threads. When it has run its own ready
+//! tasks, it wakes each of those threads once. All other threads wake tasks at once.
 //!
 //! Each thread remembers for itself whom it must wake. So one that hangs in a disk holds back no other's wake-ups.
 
@@ -122,7 +123,8 @@ pub fn start() {
     let ending = Ending;
     RELAY.set(Some(Relay { inbox: inbox.clone(), due: Vec::new(), due_since: None, sender: None }));
 
-    // Tokio runs this task after the local ones that are ready, and before the thread sleeps.
+    // This task wakes the other threads, and never ends. Tokio runs it after the local tasks that
+    // are ready, and before the thread sleeps.
     tokio::spawn(poll_fn(|cx| {
         with_relay(|relay| {
             relay.send();
@@ -131,13 +133,16 @@ pub fn start() {
         Poll::<()>::Pending
     }));
 
+    // This task wakes the local tasks in the inbox. When the runtime drops it, the relay ends.
     actix_rt::spawn(async move {
         let _ending = ending;
         let mut tasks = Vec::new();
         loop {
             inbox.filled.notified().await;
+            // Swap the lists, so that the lock is held briefly and both keep their memory.
             std::mem::swap(&mut tasks, &mut inbox.tasks.lock());
             for task in tasks.drain(..) {
+                // Clear the flag first, so that a later wake-up lists the task again.
                 task.is_listed.swap(false, Ordering::AcqRel);
                 task.waker.wake_by_ref();
             }

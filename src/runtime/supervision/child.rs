@@ -144,7 +144,11 @@ impl Child {
         Self::on(name, host, mailbox, handle, make)
     }
 
-    /// Like `new`, but on the thread that `host` returns at each start.
+    /// Describes a child actor that runs on the thread which `host` returns at each start.
+    ///
+    /// `make` builds the actor anew for every start, `mailbox` is its capacity for messages, and
+    /// `handle` always points to the running one. By default the child is always restarted, and has
+    /// five seconds to stop.
     pub fn on<A>(
         name: impl Into<Arc<str>>,
         host: impl Fn() -> Host + Send + Sync + 'static,
@@ -156,12 +160,12 @@ impl Child {
         A: Actor<Context = Context<A>> + Handler<Stop>,
     {
         let make = Arc::new(make);
-        let starting = handle.clone();
-        let clearing = handle.clone();
+        let handle_to_set = handle.clone();
+        let handle_to_clear = handle.clone();
         let start = move |watch| {
             let make = Arc::clone(&make);
             let addr = launch(host(), mailbox, move || make(watch));
-            starting.set(Some(addr.clone()));
+            handle_to_set.set(Some(addr.clone()));
             Incarnation { stop: addr.recipient() }
         };
 
@@ -173,7 +177,7 @@ impl Child {
             stop_within: Duration::from_secs(5),
             together: false,
             start: Arc::new(start),
-            clear: Arc::new(move || clearing.set(None)),
+            clear: Arc::new(move || handle_to_clear.set(None)),
         }
     }
 
@@ -216,7 +220,8 @@ impl Child {
     }
 }
 
-/// Starts an actor. A panic in `make` kills the new actor, not the caller.
+/// Starts an actor on its host's thread, and returns its address at once. `make` runs later, on
+/// that thread, so a panic in it kills the new actor and not the caller.
 fn launch<A>(
     Host { thread, device }: Host,
     mailbox: usize,
@@ -229,6 +234,7 @@ where
     let run = move || {
         let actor = Context::with_receiver(receiver).into_future(make());
         match device {
+            // A simulated fault of the disk slows down the actor that uses it.
             Some(device) => task::spawn(device.pace(Box::new(actor))),
             None => task::spawn(actor),
         };

@@ -265,23 +265,25 @@ impl Supervisor {
     fn stop_next_children(&mut self, ctx: &mut Context<Self>) {
         // Children that are gone were removed, so this loop stays short however many there were.
         let mut stopping = 0;
-        let mut together = true;
-        let mut next = Vec::new();
+        let mut all_may_stop_together = true;
+        let mut to_ask = Vec::new();
         for (&id, slot) in self.slots.iter().rev() {
             match slot.state {
                 State::Stopped | State::Offline => continue,
-                State::Stopping | State::Running => together &= slot.spec.together,
+                State::Stopping | State::Running => all_may_stop_together &= slot.spec.together,
             }
-            if (stopping > 0 && !together) || stopping == TOGETHER_MAX {
+            // The last child stops in any case. Those before it join only if all of them allow it.
+            if (stopping > 0 && !all_may_stop_together) || stopping == TOGETHER_MAX {
                 break;
             }
             stopping += 1;
+            // A child that is stopping counts, but has been asked already.
             if slot.state == State::Running {
-                next.push(id);
+                to_ask.push(id);
             }
         }
 
-        for id in next {
+        for id in to_ask {
             self.stop_child(id, ctx);
         }
         if stopping == 0 {
@@ -298,8 +300,10 @@ impl Supervisor {
             ctx.cancel_future(overdue);
         }
         slot.status.set_state(State::Stopped);
+        // Make the child's handle point to no actor.
         (slot.spec.clear)();
 
+        // Those who have asked to remove the child wait for this moment.
         let removal = slot.removal.take();
         if removal.is_some() {
             self.status.remove(id);

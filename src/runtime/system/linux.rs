@@ -153,6 +153,11 @@ impl System for Linux {
 
     /// Reads the figures from `/proc/self`.
     fn usage(&self) -> Usage {
+        // Indexes into the fields of `/proc/self/stat` that follow the name.
+        const USER_TIME: usize = 11;
+        const SYSTEM_TIME: usize = 12;
+        const THREADS: usize = 17;
+        const START_TIME: usize = 19;
         // Read once: the fallback can vary by a second between readings, which would look like a restart.
         static BOOT: LazyLock<f64> = LazyLock::new(|| boot_seconds(&text("/proc/stat")));
         let stat = text("/proc/self/stat");
@@ -161,14 +166,17 @@ impl System for Linux {
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let field = |index: usize| fields.split_whitespace().nth(index)?.parse::<f64>().ok();
         let seconds = |index| Some(field(index)? / rustix::param::clock_ticks_per_second() as f64);
+
         let statm = text("/proc/self/statm");
         let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<f64>().ok());
 
         Usage {
             resident_bytes: pages.map(|pages| pages * rustix::param::page_size() as f64),
-            cpu_seconds: seconds(11).zip(seconds(12)).map(|(user, system)| user + system),
-            threads: field(17),
-            start_seconds: seconds(19).map(|since_boot| *BOOT + since_boot),
+            cpu_seconds: seconds(USER_TIME)
+                .zip(seconds(SYSTEM_TIME))
+                .map(|(user, system)| user + system),
+            threads: field(THREADS),
+            start_seconds: seconds(START_TIME).map(|since_boot| *BOOT + since_boot),
             read_bytes: value(&traffic, "read_bytes:").and_then(|bytes| bytes.parse().ok()),
             written_bytes: value(&traffic, "write_bytes:").and_then(|bytes| bytes.parse().ok()),
             open_files: super::count_entries("/proc/self/fd"),
@@ -214,10 +222,13 @@ fn memory_limits(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
             [_, "memory", group] => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group),
             _ => continue,
         };
-        let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let paths = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
-        let texts = paths.filter_map(|path| read(&Path::new(root).join(path)));
-        limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            for file in files {
+                // A missing file, or the text "max", means no limit.
+                let text = read(&Path::new(root).join(group.join(file)));
+                limits.extend(text.and_then(|text| text.trim().parse::<u64>().ok()));
+            }
+        }
     }
     limits
 }

@@ -197,14 +197,17 @@ pub fn memory_limit() -> usize {
 
 /// Raises the limit on open files as far as the system allows, as Java does, and returns it.
 pub fn raise_open_files_limit() -> u64 {
-    let current = || getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let maximum = getrlimit(Resource::Nofile).maximum;
-    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
-    if raise(maximum).is_err() && current() < OPEN_FILES_FALLBACK {
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    if raised.is_err() && open_files_limit() < OPEN_FILES_FALLBACK {
         // If the system refuses this too, the limit stays as it was.
-        let _ = raise(Some(OPEN_FILES_FALLBACK));
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_FILES_FALLBACK), maximum });
     }
-    current()
+    open_files_limit()
+}
+
+fn open_files_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// The number of entries in `directory`, if it can be read.
