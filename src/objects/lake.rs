@@ -20,7 +20,8 @@ fn strip_scheme(url: &str) -> &str {
 }
 
 impl Lake {
-    /// The store at a directory or an address, with the credentials of the environment. It sends nothing.
+    /// Opens the store at `location`, which is a directory or an address such as
+    /// `s3://BUCKET/PREFIX`, with the credentials of the environment. It sends nothing.
     ///
     /// # Errors
     /// The reason why the location or the credentials cannot be used.

@@ -56,6 +56,7 @@ impl Chunks {
         sizes: Option<&[u32]>,
         piece_bytes: u64,
     ) -> Result<Self, Error> {
+        // A chunk is never larger than the segment, whatever `chunk_bytes` says.
         if !(1..=CHUNK_BYTES_MAX).contains(&chunk_bytes.min(size.max(1))) {
             return Err(damaged(format!("chunks of {chunk_bytes} bytes cannot be read")));
         }
@@ -65,18 +66,21 @@ impl Chunks {
             Some(sizes) => {
                 // Compression and encryption can make a chunk only slightly larger.
                 let plain = chunk_bytes.min(size);
-                let is_possible =
-                    |stored: &u32| (1..=plain + plain / 64 + 256).contains(&u64::from(*stored));
-                if sizes.len() as u64 != size.div_ceil(chunk_bytes)
-                    || !sizes.iter().all(is_possible)
-                {
+                let possible_sizes = 1..=plain + plain / 64 + 256;
+                let sizes_fit = sizes.len() as u64 == size.div_ceil(chunk_bytes)
+                    && sizes.iter().all(|stored| possible_sizes.contains(&u64::from(*stored)));
+                if !sizes_fit {
                     return Err(damaged("the sizes of its chunks do not fit the segment"));
                 }
-                let ends = sizes.iter().scan(0, |end, size| {
-                    *end += u64::from(*size);
-                    Some(*end)
-                });
-                Stored::At([0].into_iter().chain(ends).collect())
+
+                let mut positions = Vec::with_capacity(sizes.len() + 1);
+                let mut position = 0;
+                positions.push(position);
+                for stored in sizes {
+                    position += u64::from(*stored);
+                    positions.push(position);
+                }
+                Stored::At(positions)
             }
         };
 
@@ -119,7 +123,8 @@ impl Chunks {
         }
     }
 
-    /// Decodes a piece from all the bytes that the object has for it. This takes milliseconds of CPU.
+    /// Decrypts and decompresses the piece `number`, chunk by chunk, from `stored`: all the bytes
+    /// that the object has for it. This takes milliseconds of CPU.
     pub(super) fn unpack(
         &self,
         number: u64,
@@ -133,12 +138,15 @@ impl Chunks {
 
         let mut start = piece.start;
         for target in plain.chunks_mut(self.chunk_bytes as usize) {
-            let place = self.in_object(&(start..start + target.len() as u64));
-            let chunk = &mut stored[(place.start - base) as usize..(place.end - base) as usize];
+            let in_object = self.in_object(&(start..start + target.len() as u64));
+            let chunk =
+                &mut stored[(in_object.start - base) as usize..(in_object.end - base) as usize];
             let chunk = match key {
                 Some(key) => key.open(chunk)?,
                 None => &*chunk,
             };
+
+            // Chunks of a fixed size are not compressed. Those with listed positions are.
             let is_unpacked = match self.stored {
                 Stored::Longer(_) if chunk.len() == target.len() => {
                     target.copy_from_slice(chunk);
@@ -179,6 +187,7 @@ pub(super) fn encode_sizes(sizes: &[u32]) -> String {
     let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
     if let Some((last, others)) = sizes.split_last() {
         if let (Some(least), Some(most)) = (others.iter().min(), others.iter().max()) {
+            // Each difference takes as few bytes as the largest one needs, and at least one.
             let unused_bytes = ((most - least).leading_zeros() as usize / 8).min(3);
             bytes.extend(least.to_be_bytes().into_iter().chain([4 - unused_bytes as u8]));
             for size in others {
@@ -190,6 +199,11 @@ pub(super) fn encode_sizes(sizes: &[u32]) -> String {
     STANDARD.encode(compressed(&bytes))
 }
 
+/// The number in up to four big-endian bytes.
+fn big_endian(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte))
+}
+
 /// The reverse of [`encode_sizes`], if there are `count` sizes.
 pub(super) fn decode_sizes(text: &str, count: u64) -> Option<Vec<u32>> {
     if count > CHUNKS_MAX {
@@ -197,10 +211,9 @@ pub(super) fn decode_sizes(text: &str, count: u64) -> Option<Vec<u32>> {
     }
     let count = count as usize;
     let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, 9 + 4 * count).ok()?;
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
     let rest = bytes.strip_prefix(&(count as u32).to_be_bytes())?;
     if count < 2 {
-        return (rest.len() == 4 * count).then(|| rest.chunks(4).map(number).collect());
+        return (rest.len() == 4 * count).then(|| rest.chunks(4).map(big_endian).collect());
     }
 
     let (least, rest) = rest.split_first_chunk::<4>()?;
@@ -211,8 +224,8 @@ pub(super) fn decode_sizes(text: &str, count: u64) -> Option<Vec<u32>> {
     }
     let sizes = differences
         .chunks(usize::from(*width))
-        .map(|difference| number(least).checked_add(number(difference)));
-    sizes.chain([Some(number(last))]).collect()
+        .map(|difference| big_endian(least).checked_add(big_endian(difference)));
+    sizes.chain([Some(big_endian(last))]).collect()
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
             .map_err(|why| format!("{prefix}{why}"))?,
     };
 
+    // An identity in Microsoft Entra ID is used only if the account has no key and no SAS token.
     let identity = AzureIdentity::parse(prefix, &mut |key| keys.text(key))?;
     if identity.is_set() && account.access != Access::Bearer {
         let why =

@@ -164,20 +164,22 @@ fn compact_string(text: &str) -> Bytes {
     writer.freeze()
 }
 
+/// Decodes a field that has a compact string of Kafka's protocol.
+fn read_compact_string(field: Bytes) -> Option<String> {
+    let mut reader = Reader::new(field);
+    let len = reader.uvarint().ok()?.checked_sub(1)?;
+    String::from_utf8(reader.bytes(len as usize).ok()?.to_vec()).ok()
+}
+
 /// The object key prefix and the object name that a remote segment's custom metadata holds.
 fn read_place(bytes: &Bytes) -> Option<(Option<String>, Option<String>)> {
-    let text = |field: Bytes| {
-        let mut reader = Reader::new(field);
-        let len = reader.uvarint().ok()?.checked_sub(1)?;
-        String::from_utf8(reader.bytes(len as usize).ok()?.to_vec()).ok()
-    };
     let mut prefix = None;
     let mut name = None;
     for (tag, field) in decode_fields(bytes)? {
         // The tags are the indexes in `FIELDS`.
         match tag {
-            1 => prefix = Some(text(field)?),
-            2 => name = Some(text(field)?),
+            1 => prefix = Some(read_compact_string(field)?),
+            2 => name = Some(read_compact_string(field)?),
             _ => {}
         }
     }
@@ -189,8 +191,8 @@ pub(super) fn split_id(folder: &str) -> Option<(&str, Uuid)> {
     let name = folder.strip_suffix('/')?;
     let (front, id) = name.split_at_checked(name.len().checked_sub(ID_CHARS)?)?;
     let front = front.strip_suffix('-')?;
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    if front.is_empty() || !front.bytes().all(is_legal) {
+    let is_legal = front.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if front.is_empty() || !is_legal {
         return None;
     }
     Some((front, id.parse().ok()?))

@@ -100,6 +100,8 @@ impl Shared {
         let optional = index_suffix(IndexKind::Transactions);
         let needed: Vec<_> =
             layout.endings().iter().filter(|ending| **ending != optional).collect();
+
+        // For each segment: what is known of it so far, and how many needed objects were found.
         let mut segments = BTreeMap::new();
         for object in &objects {
             let Some((start_offset, id, ending)) =
@@ -119,7 +121,10 @@ impl Shared {
                 };
                 (Listed { key, is_complete: false, modified: object.modified, stored_bytes: 0 }, 0)
             });
-            *needed_found += usize::from(needed.contains(&&ending));
+
+            if needed.contains(&&ending) {
+                *needed_found += 1;
+            }
             segment.is_complete = *needed_found == needed.len();
             segment.modified = segment.modified.max(object.modified);
             segment.stored_bytes = segment.stored_bytes.saturating_add(object.size);
@@ -136,6 +141,7 @@ impl Shared {
         let layout = &self.settings.layout;
         let mut partitions = Vec::new();
         for folder in self.store.list(layout.prefix()).await?.folders {
+            // `front` is the topic's name, in Kafka's layout with the partition's number after it.
             let Some((front, id)) = folder.strip_prefix(layout.prefix()).and_then(split_id) else {
                 continue;
             };

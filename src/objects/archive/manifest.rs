@@ -44,6 +44,7 @@ pub(super) struct Written {
 
 /// Encodes the manifest of an uploaded segment, with its fields in the plug-in's order.
 pub(super) fn encode(upload: &SegmentUpload, written: &Written) -> Vec<u8> {
+    // Compressed chunks differ in size, and are listed. Others all have one size, but for the last.
     let size = upload.size;
     let chunk_bytes = written.chunk_bytes;
     let kind = if written.sizes.is_some() { "variable" } else { "fixed" };
@@ -58,6 +59,7 @@ pub(super) fn encode(upload: &SegmentUpload, written: &Written) -> Vec<u8> {
             (last_chunk_bytes(size, chunk_bytes) + overhead).into();
     }
 
+    // The indexes lie one after the other in a single object.
     let mut indexes = Map::new();
     let mut position = 0;
     for (name, size) in INDEXES.into_iter().zip(written.indexes) {
@@ -76,6 +78,7 @@ pub(super) fn encode(upload: &SegmentUpload, written: &Written) -> Vec<u8> {
         manifest["encryption"] = encryption(key);
     }
 
+    // The segment's own metadata, as Kafka has it in `__remote_log_metadata`.
     let key = &upload.key;
     let epochs =
         upload.leader_epochs.iter().map(|(epoch, start)| (epoch.to_string(), json!(start)));
@@ -149,8 +152,10 @@ fn number(parent: &Value, name: &str) -> Result<u64, Error> {
 
 /// Parses a manifest as JSON, after checking that it cannot take too much memory.
 fn parse(bytes: &[u8]) -> Result<Value, Error> {
-    let is_base64 = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
-    if bytes.len() - bytes.iter().filter(is_base64).count() > STRUCTURE_MAX {
+    // Long strings are base64, and cheap to parse. Count all other bytes.
+    let base64_bytes =
+        bytes.iter().filter(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(byte)).count();
+    if bytes.len() - base64_bytes > STRUCTURE_MAX {
         return Err(damaged("its manifest has too many parts"));
     }
     let manifest: Value = serde_json::from_slice(bytes)
@@ -161,7 +166,9 @@ fn parse(bytes: &[u8]) -> Result<Value, Error> {
     Ok(manifest)
 }
 
-/// Reads a manifest. Decrypting its key takes milliseconds of CPU.
+/// Reads a manifest. If the segment is encrypted, decrypts its data key with the operator's RSA
+/// `keys` and, for an encrypted topic, with its master key. That takes milliseconds of CPU.
+/// `piece_bytes` is the wanted size of a download.
 pub(super) fn decode(
     bytes: &[u8],
     keys: Option<&KeyRing>,
@@ -171,6 +178,7 @@ pub(super) fn decode(
     let manifest = parse(bytes)?;
     let wrapped = read_wrapped_key(&manifest, keys)?;
     let needs_master = wrapped.as_ref().is_some_and(|(key, _)| key.master.is_some());
+    // Taken before the key is used, so that a cached manifest is dropped after any later change.
     let master_changes = needs_master.then(|| masters.changes());
     let key = wrapped.map(|(key, keys)| keys.unwrap_key(&key, masters)).transpose()?;
 
@@ -194,21 +202,26 @@ pub(super) fn decode(
     Ok(Manifest { chunks, indexes, key, end_offset, master_changes })
 }
 
+fn chunks_do_not_fit() -> Error {
+    damaged("the chunks in its manifest do not fit together")
+}
+
 /// Reads the layout of the chunks, and checks that its numbers agree. `is_sealed` tells whether the
 /// segment is encrypted.
 fn read_chunks(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Chunks, Error> {
     let index = &manifest["chunkIndex"];
     let size = number(index, "originalFileSize")?;
     let chunk_bytes = number(index, "originalChunkSize")?;
-    let wrong = || damaged("the chunks in its manifest do not fit together");
     if chunk_bytes == 0 {
-        return Err(wrong());
+        return Err(chunks_do_not_fit());
     }
 
+    // Compressed chunks must have variable sizes, and all others a fixed one.
     match (index["type"].as_str(), manifest["compression"].as_bool()) {
         (Some("variable"), Some(true)) => {
             let text = index["transformedChunks"].as_str().unwrap_or_default();
-            let sizes = decode_sizes(text, size.div_ceil(chunk_bytes)).ok_or_else(wrong)?;
+            let sizes =
+                decode_sizes(text, size.div_ceil(chunk_bytes)).ok_or_else(chunks_do_not_fit)?;
             Chunks::transformed(size, chunk_bytes, Some(&sizes), piece_bytes)
         }
         (Some("fixed"), Some(false)) => {
@@ -217,13 +230,13 @@ fn read_chunks(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Ch
                 && number(index, "finalTransformedChunkSize")?
                     == last_chunk_bytes(size, chunk_bytes) + overhead;
             if !fits {
-                Err(wrong())
+                Err(chunks_do_not_fit())
             } else if is_sealed {
                 Chunks::transformed(size, chunk_bytes, None, piece_bytes)
             } else {
                 Ok(Chunks::plain(size, piece_bytes))
             }
         }
-        _ => Err(wrong()),
+        _ => Err(chunks_do_not_fit()),
     }
 }

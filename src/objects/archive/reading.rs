@@ -1,4 +1,5 @@
 //! Reads records and indexes of a remote segment through the cache, and downloads ahead of a reader.
+//! A segment is downloaded and cached in *pieces*: byte ranges of a fixed size.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,7 +34,9 @@ impl Archive {
         Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
     }
 
-    /// Like `read`, but in the parts that the cache has, for a caller whose thread must not copy that many bytes.
+    /// Reads `len` bytes of the segment from `position` on; fewer only at its end. Returns one part
+    /// for each piece, without joining them: the caller's thread may be one that must not copy so
+    /// many bytes. The batches are not verified.
     pub async fn read_parts(
         &self,
         key: &SegmentKey,
@@ -53,14 +56,18 @@ impl Archive {
         for number in first..=last {
             let piece = chunks.piece(number);
             let cached = piece_key(key, chunks, number);
+            // The wanted bytes, counted from the start of the piece.
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
 
             let previous = piece_key(key, chunks, number.saturating_sub(1));
-            // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
             let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&previous));
+            // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
+            let pieces_ahead = if is_sequential { AHEAD_MAX } else { 1 };
+
+            // Start this piece and the next ones, and only then wait.
             let download = || self.0.download_piece(key, &manifest, number);
             let reading = self.0.cache.begin(cached, Some(range), &download);
-            self.read_ahead(key, &manifest, number + 1, if is_sequential { AHEAD_MAX } else { 1 });
+            self.read_ahead(key, &manifest, number + 1, pieces_ahead);
             parts.push(self.0.cache.bytes(reading, &download).await?.unwrap_or_default());
         }
         Ok(parts)
@@ -183,6 +190,7 @@ impl Shared {
         let place = manifest.indexes[kind as usize].clone();
         let bytes = place.as_ref().map_or(0, |place| place.end - place.start);
         self.download(key, bytes, move |shared, stem| async move {
+            // Only Aiven's layout has ranges in its manifest.
             let Some(place) = place else {
                 return match shared.store.get(&(stem + index_suffix(kind)), INDEX_BYTES_MAX).await {
                     Err(Error::NotFound(_)) if kind == IndexKind::Transactions => Ok(Value::Absent),

@@ -98,14 +98,18 @@ impl KeyPair {
     }
 }
 
+/// The number in big-endian `bytes`, which may be fewer than its type has.
+fn big_number<const LIMBS: usize>(bytes: &[u8]) -> Uint<LIMBS> {
+    let padded = [&vec![0; Uint::<LIMBS>::BYTES - bytes.len()], bytes].concat();
+    Uint::<LIMBS>::from_be_slice(&padded)
+}
+
 /// `base` to the power of `exponent`, with as many bytes as the odd `modulus`.
 fn power<const LIMBS: usize>(base: &[u8], exponent: &[u8], modulus: &[u8]) -> Vec<u8> {
-    let number = |bytes: &[u8]| {
-        let padded = [&vec![0; Uint::<LIMBS>::BYTES - bytes.len()], bytes].concat();
-        Uint::<LIMBS>::from_be_slice(&padded)
-    };
-    let base = DynResidue::new(&number(base), DynResidueParams::new(&number(modulus)));
-    let result = base.pow_bounded_exp(&number(exponent), 8 * exponent.len()).retrieve();
+    let base =
+        DynResidue::new(&big_number::<LIMBS>(base), DynResidueParams::new(&big_number(modulus)));
+    let result =
+        base.pow_bounded_exp(&big_number::<LIMBS>(exponent), 8 * exponent.len()).retrieve();
     let bytes: Vec<u8> =
         result.to_words().iter().rev().flat_map(|word| word.to_be_bytes()).collect();
     bytes[bytes.len() - modulus.len()..].to_vec()

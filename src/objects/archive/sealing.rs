@@ -68,6 +68,10 @@ impl Wrapped {
     }
 }
 
+fn invalid_key() -> Error {
+    damaged("its manifest has no valid key")
+}
+
 fn random_secret() -> [u8; 32] {
     let halves = [entropy(), entropy()];
     std::array::from_fn(|index| halves[index / 16][index % 16])
@@ -134,6 +138,7 @@ impl KeyRing {
             id += SPLIT;
         }
 
+        // RSA-OAEP needs a seed of 64 random bytes.
         let wrapped = pair.wrap(&key, [random_secret(), random_secret()].as_flattened());
         Ok(Wrapped {
             data_key: format!("{id}:{}", STANDARD.encode(wrapped)),
@@ -163,8 +168,7 @@ impl KeyRing {
     /// Unwraps a data key and its AAD. Without its master key, a remote segment counts as damaged, like a local one,
     /// unless Vault may still give that key.
     fn open(&self, wrapped: &Wrapped, masters: &MasterKeys) -> Result<([u8; 32], Vec<u8>), Error> {
-        let invalid = || damaged("its manifest has no valid key");
-        let (id, key, aad) = wrapped.decode().ok_or_else(invalid)?;
+        let (id, key, aad) = wrapped.decode().ok_or_else(invalid_key)?;
         let pair = self.pairs.get(id).ok_or_else(|| {
             Error::Refused(format!(
                 "it is encrypted by the key pair {id:?}, which encryption.key.pairs lacks"
@@ -176,9 +180,9 @@ impl KeyRing {
 
         let Some((name, share)) = &wrapped.master else { return Ok((key, aad)) };
         if name.len() > 1_024 || name.contains(char::is_control) {
-            return Err(invalid());
+            return Err(invalid_key());
         }
-        let share = STANDARD.decode(share).map_err(|_| invalid())?;
+        let share = STANDARD.decode(share).map_err(|_| invalid_key())?;
         let share = masters.unwrap(name, &wrapped.aad, &share).map_err(|error| match error {
             KeyError::Lost(why) => damaged(why),
             KeyError::Unavailable(why) => Error::Unavailable(why),

@@ -136,7 +136,8 @@ impl Unread<'_> {
 }
 
 impl Settings {
-    /// Checks the settings of the plug-in `class`. `keys` are without their `prefix`, which is only for messages.
+    /// Parses and checks the settings of the tiered storage plug-in `class`, which Vltava imitates.
+    /// `keys` are without their `prefix`, which is only for messages.
     pub fn parse(
         class: &str,
         prefix: &str,
@@ -161,6 +162,7 @@ impl Settings {
             settings.cache.disk = 0;
         }
 
+        // Reading a key removes it, so those that are left are unknown.
         for key in std::mem::take(&mut keys.keys).into_keys() {
             if !IGNORED.iter().any(|end| key.ends_with(end)) {
                 keys.warn(&key, "is not known, and has no effect");
@@ -254,8 +256,11 @@ impl Settings {
         let include = "custom.metadata.fields.include";
         for name in keys.list(include) {
             let why = format!("contains {name}, which is not one of {}", FIELDS.join(", "));
-            let tag = FIELDS.iter().position(|field| *field == name);
-            settings.fields[tag.ok_or_else(|| keys.wrong(include, &why))?] = true;
+            let tag = FIELDS
+                .iter()
+                .position(|field| *field == name)
+                .ok_or_else(|| keys.wrong(include, &why))?;
+            settings.fields[tag] = true;
         }
 
         let rate = keys.number("upload.rate.limit.bytes.per.second", 1 << 20..=1_000_000_000)?;
@@ -267,21 +272,24 @@ impl Settings {
     }
 }
 
+fn capped_duration(ms: i64) -> Duration {
+    Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs())
+}
+
 /// Applies the plug-in's timeouts for a whole call and for one attempt. A configured timeout is
 /// fixed: it does not grow with the size of the transfer.
 fn read_timeouts(keys: &mut Unread<'_>, retry_policy: &mut RetryPolicy) -> Result<(), String> {
-    let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
     if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
-        retry_policy.total = time(ms);
-        retry_policy.attempt = time(ms);
+        retry_policy.total = capped_duration(ms);
+        retry_policy.attempt = capped_duration(ms);
         retry_policy.grows_with_size = false;
     }
     if let Some(ms) = keys.number("storage.s3.api.call.attempt.timeout", 1..=i64::MAX)? {
         // Without a timeout for the whole call, leave time for three attempts.
         if std::mem::take(&mut retry_policy.grows_with_size) {
-            retry_policy.total = retry_policy.total.max(time(ms) * 3);
+            retry_policy.total = retry_policy.total.max(capped_duration(ms) * 3);
         }
-        retry_policy.attempt = time(ms);
+        retry_policy.attempt = capped_duration(ms);
     }
     Ok(())
 }
@@ -344,7 +352,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
         is_virtual: Some(keys.flag("storage.s3.path.style.access.enabled")? != Some(true)),
         keys: read_source(keys)?,
         storage_class: storage_class.filter(|class| class != "STANDARD"),
-        is_old: keys.flag("storage.s3.legacy.md5.plugin.enabled")?.unwrap_or(false),
+        needs_md5: keys.flag("storage.s3.legacy.md5.plugin.enabled")?.unwrap_or(false),
     })
 }
 
@@ -362,6 +370,7 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         _ => return Err(keys.wrong(id, &format!("and {secret} must be set together"))),
     };
 
+    // The addresses that the settings give for the role of a container or an instance.
     let mut addresses = Vec::new();
     for (origin, key) in [
         (Origin::Container, "storage.aws.container.url"),
@@ -373,6 +382,7 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         }
     }
 
+    // `origins` are the places in which a provider looks for keys.
     let (source, origins) = match (fixed, keys.text(file), keys.text(class)) {
         (Some(fixed), None, None) => (Source::Fixed(fixed), &[][..]),
         (None, Some(file), None) => (Source::File(file.into()), &[][..]),
@@ -386,6 +396,7 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
     };
 
+    // An address must be the only one, and for a place in which the chosen provider looks.
     match addresses.pop() {
         None => Ok(source),
         Some((origin, _, address)) if addresses.is_empty() && origins.contains(&origin) => {
@@ -417,6 +428,7 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
         keys.keys.retain(|key, _| !key.starts_with("encryption.key."));
         return Ok(None);
     }
+
     let active = keys.needed("encryption.key.pair.id")?;
     let mut pairs = BTreeMap::new();
     for id in keys.list("encryption.key.pairs") {
@@ -425,6 +437,7 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
         let files = [file("public")?.into(), file("private")?.into()];
         pairs.insert(id, files);
     }
+
     if !pairs.contains_key(&active) || active.contains(':') {
         let why = "must be one of encryption.key.pairs, without a colon";
         return Err(keys.wrong("encryption.key.pair.id", why));
@@ -449,6 +462,7 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
     let class = "fetch.chunk.cache.class";
     let size = "fetch.chunk.cache.size";
     limits.dir = keys.text("fetch.chunk.cache.path").map(PathBuf::from);
+    // The outer `Option` says whether a class is set, and the inner whether it is one of Aiven's.
     match keys.text(class).as_deref().map(|name| name.strip_prefix(CACHES)) {
         None | Some(Some("DiskChunkCache" | "DiskBasedChunkCache")) => {
             limits.disk = keys.limit(size, u64::MAX / 2)?.unwrap_or(limits.disk);
@@ -463,6 +477,7 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
         }
     }
 
+    // The second argument of `limit` is the value that stands in for −1, which means unlimited.
     let read_ahead = keys.number("fetch.chunk.cache.prefetch.max.size", 0..=INT_MAX)?;
     limits.read_ahead = read_ahead.map_or(limits.read_ahead, i64::unsigned_abs);
     let retention = keys.limit("fetch.chunk.cache.retention.ms", i64::MAX.unsigned_abs())?;

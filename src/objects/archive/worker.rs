@@ -34,6 +34,7 @@ impl Worker {
     /// Starts the thread, with a runtime of its own and a low priority.
     pub(super) fn start() -> Result<Self, String> {
         let failed = |error| format!("the thread for the store cannot be started: {error}");
+        // The thread runs until the last clone of the worker drops `alive`.
         let (alive, ended) = oneshot::channel();
         let (started, handle) = std::sync::mpsc::channel();
         let run = move || {

@@ -51,8 +51,12 @@ impl Archive {
         self.copy_fed(segment, None, None).await
     }
 
-    /// Like `copy`, with the batches of `feed`, if there is one, in place of those in the file. An encrypted remote
-    /// segment can be read only with the master key `master`, if one is named.
+    /// Uploads a segment, and returns its stored size with its custom metadata. After a failure it
+    /// tries to remove what it has written.
+    ///
+    /// If there is a `feed`, the batches come from that and not from the segment's file, which for
+    /// a diskless topic has only references. If `master` names a master key, an encrypted remote
+    /// segment can be read only with that key.
     pub async fn copy_fed(
         &self,
         segment: SegmentUpload,
@@ -71,6 +75,8 @@ impl Archive {
                     Ok(Copied { custom_metadata, stored_bytes })
                 }
                 Err(error) => {
+                    // The outcome of this clean-up does not matter: the upload's own error is
+                    // returned.
                     let keys = layout.endings().iter().map(|ending| format!("{stem}{ending}"));
                     let _ = timeout(TIDYING_MAX, shared.store.delete(keys.collect())).await;
                     Err(error.about(&layout.name(&segment.key)))
@@ -99,7 +105,8 @@ impl Archive {
 }
 
 impl Shared {
-    /// Uploads all objects of a segment, and returns their total size.
+    /// Uploads all objects of a segment, and returns their total size. `stem` is the common
+    /// beginning of their keys.
     async fn write(
         self: &Arc<Self>,
         segment: &SegmentUpload,
@@ -108,10 +115,12 @@ impl Shared {
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
         // Refuses a segment or an index that is too large to be read back.
-        let is_large = |index: &Bytes| index.len() >= INDEX_BYTES_MAX - 64;
-        if i32::try_from(segment.size).is_err()
-            || segment.indexes().into_iter().flatten().any(is_large)
-        {
+        let has_large_index = segment
+            .indexes()
+            .into_iter()
+            .flatten()
+            .any(|index| index.len() >= INDEX_BYTES_MAX - 64);
+        if i32::try_from(segment.size).is_err() || has_large_index {
             return Err(Error::Refused(
                 "the segment or one of its indexes is too large".to_owned(),
             ));
@@ -120,6 +129,8 @@ impl Shared {
         match self.settings.layout {
             Layout::Aiven(_) => self.write_objects(segment, stem, feed, master).await,
             Layout::Kafka => {
+                // Each index is an object of its own. The log comes last, and completes the
+                // segment.
                 let mut stored = 0;
                 for (kind, index) in IndexKind::ALL.into_iter().zip(segment.indexes()) {
                     if let Some(index) = index {
@@ -128,7 +139,9 @@ impl Shared {
                             .await?;
                     }
                 }
-                Ok(stored + self.write_log(segment, stem, &Packing::default(), feed).await?.0)
+                let (log_bytes, _) =
+                    self.write_log(segment, stem, &Packing::default(), feed).await?;
+                Ok(stored + log_bytes)
             }
         }
     }
@@ -148,7 +161,9 @@ impl Shared {
         let indexes = segment.indexes().map(Option::<&Bytes>::cloned);
         let may_compress = segment.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
 
-        // Making the key and sealing the indexes take CPU time, and the heuristic reads the disk.
+        // Making the key and encrypting the indexes take CPU time, and the choice of compression
+        // may read the disk. `wrapped` is the segment's key in the encrypted form that its manifest
+        // stores.
         let prepared = aside(move || {
             let (key, wrapped) = shared
                 .keys
@@ -164,15 +179,19 @@ impl Shared {
             let compresses = may_compress && should_compress(shared.settings.compression, &*log);
             Ok((Packing { compresses, key: key.map(Arc::new) }, wrapped, indexes))
         });
-        let (packing, key, indexes) = prepared.await?;
+        let (packing, wrapped_key, indexes) = prepared.await?;
 
         let (mut stored, sizes) = self.write_log(segment, stem, &packing, feed).await?;
         let joined = indexes.iter().flatten().cloned().collect::<Vec<_>>().concat();
         stored += self.put(format!("{stem}{INDEXES}"), joined.into()).await?;
 
         let indexes = indexes.map(|index| index.map(|index| index.len()));
-        let written =
-            Written { chunk_bytes, sizes: packing.compresses.then_some(sizes), indexes, key };
+        let written = Written {
+            chunk_bytes,
+            sizes: packing.compresses.then_some(sizes),
+            indexes,
+            key: wrapped_key,
+        };
         let manifest = manifest::encode(segment, &written);
         Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
     }
@@ -195,6 +214,7 @@ impl Shared {
         let key = format!("{stem}{LOG}");
         let mut upload = Upload::new(&self.store, &key, self.settings.part_bytes);
         let mut sizes = Vec::new();
+        // Read, compress and encrypt one step at a time, so that memory stays bounded.
         for start in (0..segment.size).step_by(step as usize) {
             let log = segment.log.clone();
             let packing = packing.clone();
@@ -212,7 +232,8 @@ impl Shared {
         }
 
         let size = upload.finish().await?;
-        Ok((self.confirm(&key, size).await?, sizes))
+        let stored_bytes = self.confirm(&key, size).await?;
+        Ok((stored_bytes, sizes))
     }
 
     /// Uploads one object within the rate limit, and returns its size once the store shows it.

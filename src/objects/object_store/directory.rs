@@ -133,7 +133,8 @@ fn read(path: &Path, range: Range<u64>, bytes_max: usize) -> Result<Found, Error
     Ok(Found::Object(bytes.into()))
 }
 
-/// The entries of `path`, which is the folder `folder` of keys, whose names begin with `start`.
+/// Lists the files and folders in `path` whose names begin with `start`. `folder` is the key prefix
+/// that `path` stands for. A missing directory is empty.
 fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
     let mut page = Page::default();
     let entries = match fs::read_dir(path) {
@@ -145,6 +146,7 @@ fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
         let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(start));
         let Some(name) = name else { continue };
         let metadata = match fs::metadata(entry.path()) {
+            // The entry was deleted since the directory was read.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
@@ -180,11 +182,14 @@ fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
     // The objects are gone, so errors from here on only waste space.
     for folder in gone.iter().map(|path| parent_folder(path)).collect::<BTreeSet<_>>() {
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            // An unfinished upload is called `KEY.ID.part`, so its key is two extensions shorter.
             let is_unfinished = path.to_string_lossy().ends_with(UNFINISHED);
             if is_unfinished && gone.contains(&path.with_extension("").with_extension("")) {
                 let _ = fs::remove_file(path);
             }
         }
+
+        // Remove the folder and those above it, up to the first that is not empty.
         let inside = folder.ancestors().take_while(|folder| *folder != root);
         let _ = inside.filter(|folder| folder.starts_with(root)).try_for_each(fs::remove_dir);
     }

@@ -45,8 +45,9 @@ pub(super) fn encoded_word(text: &str) -> String {
 pub(super) fn query(parameters: &[(&str, String)]) -> String {
     let mut sorted: Vec<_> = parameters.iter().collect();
     sorted.sort();
-    let pair = |(name, value): &(&str, String)| format!("{name}={}", encoded_word(value));
-    sorted.into_iter().map(pair).collect::<Vec<_>>().join("&")
+    let pairs: Vec<_> =
+        sorted.into_iter().map(|(name, value)| format!("{name}={}", encoded_word(value))).collect();
+    pairs.join("&")
 }
 
 /// The value of a parameter in a query string, as it is written.

@@ -144,8 +144,10 @@ impl Memory {
         self.attempt_or(None, work)
     }
 
-    /// One attempt, with the injected faults. `misread` is the result that a proxy's status 200 would be mistaken for,
-    /// if any.
+    /// Makes one attempt at a request, which `work` carries out, with the injected faults.
+    ///
+    /// One fault is a proxy that answers with status 200 in the store's place. `misread` is the
+    /// result that a client would mistake this for, or `None` if it would notice.
     fn attempt_or<'a, T: Send + 'a>(
         &'a self,
         misread: Option<T>,
@@ -173,6 +175,7 @@ impl Memory {
                     .map_or_else(|| unavailable("the response is not from the store"), Ok);
             }
 
+            // The request takes effect even if its answer is then lost.
             let outcome = work(&mut self.content.lock());
             if random.below(100) < usize::from(faults.lost_percent) {
                 return unavailable("the connection closed before the response");
@@ -193,6 +196,7 @@ impl Content {
         let mut page = Page::default();
         let later = self.objects.range(from.unwrap_or(prefix).to_owned()..);
         for (key, (bytes, modified)) in later.take_while(|(key, _)| key.starts_with(prefix)) {
+            // A key with a further slash stands for a folder, which is listed once.
             let folder = key[prefix.len()..].find('/').map(|slash| &key[..=prefix.len() + slash]);
             if folder.is_some() && folder == page.folders.last().map(String::as_str) {
                 continue;
@@ -201,6 +205,7 @@ impl Content {
                 page.next = Some(key.clone());
                 break;
             }
+
             let size = bytes.len() as u64;
             let modified = *modified;
             match folder {

@@ -92,13 +92,18 @@ impl Retrying {
             // The store may ask for a longer pause than the backoff.
             let pause =
                 retry_policy.pause(tries).max(pause.unwrap_or_default().min(retry_policy.total));
-            unanswered += u32::from(!self.backend.has_answered());
+            // A store that has never answered probably has a wrong address, and gets fewer
+            // attempts.
+            if !self.backend.has_answered() {
+                unanswered += 1;
+            }
             let is_hopeless = unanswered >= retry_policy.first_tries;
             let is_late = Instant::now() + pause >= deadline;
             if !matches!(error, Error::Unavailable(_)) || is_hopeless || is_late {
                 return Err(error);
             }
 
+            // Tell the user once why the request takes so long.
             if let Some(tell) = retry_policy.tell
                 && tries == TRY_TO_TELL
             {

@@ -116,14 +116,23 @@ impl Store {
 
     /// Writes an object, in the place of any other of this key.
     pub async fn put(&self, key: &str, body: Bytes) -> Result<(), Error> {
-        let attempt = || receipt::put(&*self.0.backend, key, &body, false);
-        self.0.repeat(key, body.len() as u64, &attempt).await
+        let must_be_new = false;
+        self.0
+            .repeat(key, body.len() as u64, &|| {
+                receipt::put(&*self.0.backend, key, &body, must_be_new)
+            })
+            .await
     }
 
     /// Writes an object unless there is one with other bytes: that is [`Error::Exists`].
     pub async fn put_new(&self, key: &str, body: Bytes) -> Result<(), Error> {
-        let attempt = || receipt::put(&*self.0.backend, key, &body, true);
-        let outcome = self.0.repeat(key, body.len() as u64, &attempt).await;
+        let must_be_new = true;
+        let outcome = self
+            .0
+            .repeat(key, body.len() as u64, &|| {
+                receipt::put(&*self.0.backend, key, &body, must_be_new)
+            })
+            .await;
         if !matches!(outcome, Err(Error::Exists(_))) {
             return outcome;
         }
@@ -203,7 +212,8 @@ impl Store {
         Ok(false)
     }
 
-    /// Lists all pages for the prefix `asked`, and makes the returned keys begin with `prefix`.
+    /// Lists all pages for the prefix `asked`, and makes the returned keys begin with `prefix`. The
+    /// two differ for a store that drops the slashes in front of keys.
     async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
         let mut listing = Page::default();
         for _ in 0..PAGES_MAX {
@@ -222,6 +232,7 @@ impl Store {
             if page.next.is_none() {
                 return Ok(listing);
             }
+            // A faulty store may repeat a page, or go on for ever.
             if page.next == from || listing.objects.len() + listing.folders.len() > ENTRIES_MAX {
                 break;
             }
@@ -255,6 +266,7 @@ impl Store {
                         left.extend(to_retry.into_iter().map(|key| (key, error.clone())));
                         return left;
                     }
+                    // The store has refused this whole batch for good.
                     Err(error) => batch.iter().map(|key| (key.clone(), error.clone())).collect(),
                 };
                 for (key, error) in failed {

@@ -67,6 +67,8 @@ impl Upload {
         let size = body.len() as u64;
         let (tag, proof) =
             store.repeat(key, size, &|| part(&*store.backend, so_far, &body)).await?;
+        // If the store's answer does not prove that it has these bytes, they are read back at the
+        // end.
         if proof == Proof::NeedsReading {
             let hash = receipt::hashing(&body, receipt::sha256).await?;
             self.unproven.push((begun.size..begun.size + size, hash));

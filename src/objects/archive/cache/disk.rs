@@ -114,6 +114,7 @@ impl Disk {
     /// Reads a byte range of a cache file, or all of it, and checks the blocks that it touches.
     pub(super) fn read(&self, stored: &Stored, range: Option<Range<u64>>) -> io::Result<Bytes> {
         let range = range.unwrap_or(0..stored.len);
+        // A checksum covers a whole block, so widen the range to whole blocks.
         let start = range.start - range.start % BLOCK_BYTES;
         let end = range.end.next_multiple_of(BLOCK_BYTES).min(stored.len);
 
@@ -122,6 +123,7 @@ impl Disk {
         // Disables the kernel's read-ahead: those pages would be dropped unread.
         advise(&*file, Advice::Random);
         read_exact_at(&*file, &mut bytes, start)?;
+        // The page cache belongs to the newest records of the local logs.
         advise(&*file, Advice::DontNeed);
 
         let expected = &stored.checksums[(start / BLOCK_BYTES) as usize..];

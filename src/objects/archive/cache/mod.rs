@@ -258,7 +258,9 @@ impl Cache {
         Statistics { memory_bytes, disk_bytes: state.files.bytes(), ..state.counts }
     }
 
-    /// Begins a read: finds the entry, and starts its download if there is none.
+    /// Begins to read `range` of an entry, or all of it: finds the entry in memory, on the disk or
+    /// among the running downloads. If it is nowhere, starts the download that `source` makes.
+    /// Never waits; the result says where the entry will come from.
     pub(super) fn begin(
         self: &Arc<Self>,
         key: Key,
@@ -295,6 +297,7 @@ impl Cache {
         }
         drop(guard);
 
+        // The download starts only after the lock is released.
         if let Some((number, sender)) = new_download {
             self.start(key, number, sender, source());
         }
@@ -325,12 +328,12 @@ impl Cache {
     }
 
     /// Completes a read: waits for the disk or for the download, and cuts out the wanted range.
+    /// `source` makes a new download if the entry's file turns out to be unreadable.
     async fn value(
         self: &Arc<Self>,
         mut reading: Reading,
         source: Source<'_>,
     ) -> Result<Value, Error> {
-        let unavailable = |why: &str| Err(Error::Unavailable(why.to_owned()));
         let whole = loop {
             let key = reading.key;
             let range = reading.range.clone();
@@ -343,13 +346,18 @@ impl Cache {
                     None => reading = self.begin(key, range, source),
                 },
                 Place::Download(mut outcome) => {
-                    match outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone()) {
-                        Some(outcome) => break outcome?,
-                        None => return unavailable("the download was aborted"),
+                    let ended =
+                        outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
+                    match ended {
+                        Some(result) => break result?,
+                        None => {
+                            return Err(Error::Unavailable("the download was aborted".to_owned()));
+                        }
                     }
                 }
                 Place::Nowhere => {
-                    return unavailable("too many downloads are waiting for the store");
+                    let why = "too many downloads are waiting for the store";
+                    return Err(Error::Unavailable(why.to_owned()));
                 }
             }
         };
@@ -368,7 +376,8 @@ impl Cache {
         state.ahead.remove(key).is_some() || before.is_some_and(|before| state.has(before))
     }
 
-    /// Starts the download of a piece that nobody has asked for yet, unless it is there. False if there is no room.
+    /// Reads ahead: starts the download of a piece that nobody has asked for yet. Returns `true` if
+    /// the piece is cached or on its way now, and `false` if there is no room for it.
     pub(super) fn fetch_ahead(self: &Arc<Self>, key: Key, source: Source<'_>) -> bool {
         let Item::Piece { start, end } = key.item else { return false };
         let mut state = self.state.lock();
@@ -378,10 +387,11 @@ impl Cache {
         }
 
         // Caps read-ahead at a third of the cache: more would evict data before its readers reach it.
-        let disk =
+        let usable_disk_bytes =
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
-        let room = self.limits.memory.max(disk) / 3;
+        let room = self.limits.memory.max(usable_disk_bytes) / 3;
         let bytes = ENTRY_BYTES_MIN.max(end - start);
+        // Pieces that were read ahead long ago, and never asked for, stop counting.
         state.ahead.shrink(u64::MAX, now - AHEAD_MS);
         if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
             return false;
@@ -416,7 +426,8 @@ impl Cache {
         let mut running = DownloadGuard { cache: self.clone(), key, number, has_turn: false };
         self.worker.spawn(async move {
             let cache = running.cache.clone();
-            let lane = usize::from(!key.is_piece());
+            // Pieces have one memory budget, and manifests and indexes another: see `LANE_MIB`.
+            let lane = if key.is_piece() { 0 } else { 1 };
             let mebibytes = u32::try_from(download.bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
             let turn =
                 cache.lanes[lane].acquire_many(mebibytes.clamp(SHARE_MIB_MIN, LANE_MIB[lane]));
@@ -432,11 +443,13 @@ impl Cache {
 
             cache.finish(key, number, outcome.as_ref().ok());
             drop(running);
+            // Wake the readers in a fixed order, so that a simulation can repeat a run.
             vltava_runtime::wake_order::in_order(|| sender.send_replace(Some(outcome)));
         });
     }
 
-    /// Caches the result of a download, unless its entry was invalidated meanwhile.
+    /// Caches the result of a download in memory, and has it written to the disk. `value` is `None`
+    /// if the download has failed. Nothing is cached if the entry was invalidated meanwhile.
     fn finish(self: &Arc<Self>, key: Key, number: u64, value: Option<&Value>) {
         let mut state = self.state.lock();
         let is_wanted = state.end_download(&key, number);
@@ -453,7 +466,9 @@ impl Cache {
             Value::Bytes(bytes) => self.plan_write(&mut state, key, number, bytes),
             Value::Manifest(_) | Value::Absent => None,
         };
-        let needs_janitor = !std::mem::replace(&mut state.has_janitor, true);
+        // The janitor is the task that removes old entries. It runs while the cache has any.
+        let needs_janitor = !state.has_janitor;
+        state.has_janitor = true;
         drop(state);
 
         // Drops the evicted entries outside the lock, because freeing large buffers takes time.

@@ -48,8 +48,11 @@ impl Cache {
         self: Arc<Self>,
         work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let work = move || Ok(self.disk.as_ref().map_or(Err(io::ErrorKind::NotFound.into()), work));
-        aside(work).await.map_err(io::Error::other)?
+        let result = aside(move || match &self.disk {
+            Some(disk) => Ok(work(disk)),
+            None => Ok(Err(io::ErrorKind::NotFound.into())),
+        });
+        result.await.map_err(io::Error::other)?
     }
 
     /// Makes room for the bytes of a download, if the disk is to get them.
@@ -78,16 +81,22 @@ impl Cache {
     pub(super) async fn write_file(self: Arc<Self>, write: Write) {
         let Write { key, number, bytes, evicted } = write;
         let weight = self.weight(&bytes);
-        let written = self.clone().on_disk(move |disk| {
-            disk.remove(&evicted);
-            disk.write(number, &bytes)
-        });
-        let written = written.await;
+        let written = self
+            .clone()
+            .on_disk(move |disk| {
+                disk.remove(&evicted);
+                disk.write(number, &bytes)
+            })
+            .await;
 
         let mut state = self.state.lock();
         state.writing_bytes -= weight;
-        let is_wanted =
-            state.writing.get(&key) == Some(&number) && state.writing.remove(&key).is_some();
+        // The entry may have been forgotten meanwhile, and even be on its way from a later
+        // download.
+        let is_wanted = state.writing.get(&key) == Some(&number);
+        if is_wanted {
+            state.writing.remove(&key);
+        }
         let unwanted = match written {
             Ok(stored) if is_wanted => {
                 let replaced = state.files.insert(key, stored, weight, self.clock.monotonic());
@@ -100,7 +109,9 @@ impl Cache {
         self.remove_files(unwanted);
     }
 
-    /// A range of a file; none if it cannot be read, and then the file is removed from the LRU cache.
+    /// Reads a range of a cache file, or all of it. Returns `None` if that fails or takes too long.
+    /// A missing file is then removed from the cache, and any other error suspends the whole disk
+    /// cache.
     pub(super) async fn read_file(
         self: &Arc<Self>,
         key: Key,

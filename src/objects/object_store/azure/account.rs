@@ -83,8 +83,10 @@ impl Account {
         Self::read_at(&protocol, &suffix, &IN_CONNECTION_STRING, &mut value)
     }
 
-    /// As [`Account::read`]. `protocol` and `suffix` make the URL of an account that is given only
-    /// by its name.
+    /// Reads an account's address and its credentials. `value` looks up the settings that `names`
+    /// lists. `protocol` and `suffix` make the URL of an account that is given only by its name.
+    ///
+    /// A key wins over a SAS token. With neither, requests get a bearer token.
     fn read_at(
         protocol: &str,
         suffix: &str,

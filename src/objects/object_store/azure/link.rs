@@ -149,6 +149,7 @@ impl Link {
             };
             let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
             let response = self.send_once(&call, token.as_deref(), now).await?;
+            // A proxy may answer in the store's place.
             if answer::is_foreign(&response) {
                 return Err(self.server.foreign(&response).into());
             }
@@ -161,13 +162,17 @@ impl Link {
                 return Err(Failure { error, pause });
             }
 
-            let may_correct =
-                std::mem::take(&mut may_repeat) && answer::is_unauthenticated(&response);
-            let is_corrected = may_correct
-                && match self.tokens.as_ref().zip(token) {
-                    Some((tokens, refused)) => tokens.replace(&refused).await?,
-                    None => self.adopt_store_time(&response, now),
-                };
+            // Correct the authorization once at most: with a new token, or else with the store's
+            // time.
+            let may_correct = may_repeat && answer::is_unauthenticated(&response);
+            may_repeat = false;
+            if !may_correct {
+                return Ok(Answer { response, refusal });
+            }
+            let is_corrected = match self.tokens.as_ref().zip(token) {
+                Some((tokens, refused)) => tokens.replace(&refused).await?,
+                None => self.adopt_store_time(&response, now),
+            };
             if !is_corrected {
                 return Ok(Answer { response, refusal });
             }
@@ -241,6 +246,13 @@ impl Link {
     }
 }
 
+/// Returns `name:value` for each pair whose name begins with `prefix`, sorted by name.
+fn sorted_lines(pairs: &[(&'static str, String)], prefix: &str) -> Vec<String> {
+    let mut pairs: Vec<_> = pairs.iter().filter(|(name, _)| name.starts_with(prefix)).collect();
+    pairs.sort();
+    pairs.iter().map(|(name, value)| format!("{name}:{value}")).collect()
+}
+
 /// The text that an account key signs. `resource` is the account's name and the encoded path.
 fn text_to_sign(call: &Call<'_>, headers: &Headers, resource: &str) -> String {
     let length = call.body.as_ref().map(Bytes::len).filter(|length| *length > 0);
@@ -248,16 +260,11 @@ fn text_to_sign(call: &Call<'_>, headers: &Headers, resource: &str) -> String {
         "content-length" => length.map(|length| length.to_string()),
         _ => headers.iter().find(|(given, _)| *given == name).map(|(_, value)| value.clone()),
     };
-    let sorted = |pairs: &[(&'static str, String)], prefix: &str| {
-        let mut pairs: Vec<_> = pairs.iter().filter(|(name, _)| name.starts_with(prefix)).collect();
-        pairs.sort();
-        pairs.iter().map(|(name, value)| format!("{name}:{value}")).collect::<Vec<_>>()
-    };
 
     let mut lines = vec![call.method.to_owned()];
     lines.extend(SIGNED.map(|name| standard(name).unwrap_or_default()));
-    lines.extend(sorted(headers, "x-ms-"));
+    lines.extend(sorted_lines(headers, "x-ms-"));
     lines.push(resource.to_owned());
-    lines.extend(sorted(&call.query, ""));
+    lines.extend(sorted_lines(&call.query, ""));
     lines.join("\n")
 }

@@ -76,15 +76,16 @@ pub(super) fn may_be_missing(answer: &Response) -> bool {
     answer.status == 403 && message(answer).contains("storage.objects.get")
 }
 
+fn is_rate_limit(error: &Value) -> bool {
+    let reason = error["errors"][0]["reason"].as_str();
+    matches!(reason, Some("rateLimitExceeded" | "userRateLimitExceeded"))
+}
+
 /// Whether the same request may succeed later. 409 is about concurrent changes of one object.
 pub(super) fn is_busy(answer: &Response) -> bool {
-    let is_limited = |error: Value| {
-        let reason = error["errors"][0]["reason"].as_str();
-        matches!(reason, Some("rateLimitExceeded" | "userRateLimitExceeded"))
-    };
     http::is_busy(answer.status)
         || answer.status == 409
-        || (answer.status == 403 && error(answer).is_some_and(is_limited))
+        || (answer.status == 403 && error(answer).is_some_and(|error| is_rate_limit(&error)))
 }
 
 /// Whether the store has refused an object because its bytes changed on their way.
@@ -111,23 +112,37 @@ pub(super) fn page(body: &[u8], base: &str) -> Result<Page, Error> {
     })
 }
 
+/// The elements of an array in a list. An empty one is left out of the JSON.
+fn elements(array: &Value) -> Option<&[Value]> {
+    match array {
+        Value::Null => Some(&[]),
+        other => other.as_array().map(Vec::as_slice),
+    }
+}
+
+/// The key in an object's `name`, which must begin with `base`.
+fn read_key(name: &Value, base: &str) -> Option<String> {
+    Some(name.as_str()?.strip_prefix(base)?.to_owned())
+}
+
+fn read_object(item: &Value, base: &str) -> Option<Object> {
+    let modified = xml::parse_time(item["updated"].as_str()?)?;
+    Some(Object { key: read_key(&item["name"], base)?, size: size(item)?, modified })
+}
+
 /// Reads the entries of a list. Returns `None` if any is invalid.
 fn read_page(list: &Value, base: &str) -> Option<Page> {
-    let entries = |name: &str| match &list[name] {
-        Value::Null => Some(&[][..]),
-        other => other.as_array().map(Vec::as_slice),
-    };
-    let key = |name: &Value| Some(name.as_str()?.strip_prefix(base)?.to_owned());
-    let object = |item: &Value| {
-        let modified = xml::parse_time(item["updated"].as_str()?)?;
-        Some(Object { key: key(&item["name"])?, size: size(item)?, modified })
-    };
-
     let next = match &list["nextPageToken"] {
         Value::Null => None,
         token => Some(token.as_str()?.to_owned()).filter(|token| !token.is_empty()),
     };
-    let objects = entries("items")?.iter().map(object).collect::<Option<_>>()?;
-    let folders = entries("prefixes")?.iter().map(key).collect::<Option<_>>()?;
+    let objects = elements(&list["items"])?
+        .iter()
+        .map(|item| read_object(item, base))
+        .collect::<Option<_>>()?;
+    let folders = elements(&list["prefixes"])?
+        .iter()
+        .map(|name| read_key(name, base))
+        .collect::<Option<_>>()?;
     Some(Page { objects, folders, next })
 }

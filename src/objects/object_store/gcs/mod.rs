@@ -111,8 +111,7 @@ impl Gcs {
     pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
         let url = &settings.endpoint;
         let (bucket, prefix) = http::split_place(&settings.place);
-        let base = url.path().trim_end_matches('/');
-        let base = base.trim_end_matches("/storage/v1");
+        let base = url.path().trim_end_matches('/').trim_end_matches("/storage/v1");
         let bucket = encoded_word(bucket);
         let tokens = Tokens::google(&settings.identity, variables)?;
         Ok(Self {
@@ -141,7 +140,7 @@ impl Gcs {
     /// Sends a request, and once more with another token if the store refuses the first. A busy store is a failure.
     async fn send(&self, call: Call) -> Result<Answer, Failure> {
         // The id of an upload's session is a secret, like the token.
-        let query = call.path.split_once('?').unwrap_or_default().1;
+        let (_, query) = call.path.split_once('?').unwrap_or_default();
         let session = http::parameter(query, "upload_id").unwrap_or_default();
         let mut may_repeat = true;
         loop {
@@ -151,8 +150,9 @@ impl Gcs {
             };
             let mut headers = call.headers.clone();
             let body = call.body.clone();
-            headers
-                .extend(token.as_ref().map(|token| ("authorization", token.header().to_owned())));
+            if let Some(token) = &token {
+                headers.push(("authorization", token.header().to_owned()));
+            }
             let endpoint = &self.server.endpoint;
             let response =
                 http::send(endpoint, call.method, &call.path, &headers, body, call.answer_max)
@@ -173,7 +173,9 @@ impl Gcs {
                 return Err(Failure { error, pause });
             }
 
-            let may_be_stale = std::mem::take(&mut may_repeat) && response.status == 401;
+            // Replace the token once at most.
+            let may_be_stale = may_repeat && response.status == 401;
+            may_repeat = false;
             let has_new_token = match self.tokens.as_ref().zip(token) {
                 Some((tokens, refused)) if may_be_stale => tokens.replace(&refused).await?,
                 _ => false,
@@ -257,6 +259,7 @@ impl Backend for Gcs {
         })
     }
 
+    /// Reads an object, or a range of it, of at most `bytes_max`.
     fn get<'a>(
         &'a self,
         key: &'a str,
@@ -270,6 +273,7 @@ impl Backend for Gcs {
             let answer = self.send(call).await?;
             let response = &answer.response;
             match response.status {
+                // Without the object's generation, the answer may be a proxy's page.
                 200 | 206 if response.header("x-goog-generation").is_some() => {
                     Ok(Found::Object(http::content(answer.response, range, bytes_max)?))
                 }

@@ -62,8 +62,10 @@ impl Gcs {
             chunk.size,
         );
         let after = Summary { size: before.size + chunk.size, crc: crc as u32 };
+        // Only the last chunk states the object's size.
         let total = if upload.is_ending { after.size.to_string() } else { "*".to_owned() };
 
+        // The position in the object of the first byte that the store still lacks.
         let mut start = before.size;
         loop {
             let mut call =
@@ -75,12 +77,14 @@ impl Gcs {
             }
             let answer = self.send(call).await?;
             match (answer.response.status, answer::received(&answer.response)) {
+                // The store has the whole chunk, and waits for the next.
                 (INCOMPLETE, Some(size)) if size == after.size && !upload.is_ending => break,
                 // The store may keep only the beginning of a chunk.
                 (INCOMPLETE, Some(size)) if start < size && size < after.size => start = size,
                 (INCOMPLETE, _) => {
                     return Err(receipt::not_stored("it has not received the whole chunk").into());
                 }
+                // The last chunk has created the object.
                 (200 | 201, _)
                     if upload.is_ending && Summary::read(&answer.response.body).is_some() =>
                 {
@@ -89,6 +93,7 @@ impl Gcs {
                 // An attempt whose answer was lost may have ended the session. `check_object` decides.
                 (410, _) if upload.is_ending => break,
                 (404, _) if upload.is_ending && answer::is_json_error(&answer.response) => break,
+                // The session is gone before its end, so another attempt cannot help.
                 (404, _) if answer::is_json_error(&answer.response) => {
                     return Err(Error::Refused(answer.refusal).into());
                 }

@@ -49,7 +49,8 @@ pub(super) fn amazon(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.{domain}")
 }
 
-/// The settings of an AWS profile, merged from the config and credentials files. The latter wins.
+/// Reads the settings of the AWS profile `name`, merged from the config and credentials files. The
+/// latter wins. `variable` looks up the environment. A missing file is no error.
 fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Profile, String> {
     let mut profile = Profile::new();
     // A pod with a role needs no profile, and may have the `HOME` of another user.
@@ -72,6 +73,7 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
             Ok(Some(text)) => add_section(&mut profile, &text, name),
             Ok(None) => return Err(format!("{path} is neither UTF-8 nor UTF-16")),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
+            // The file at the default path need not be readable for a pod that has a role.
             Err(_) if is_optional && variable(file_variable).is_none() => {}
             Err(error) => return Err(format!("{path} cannot be read: {error}")),
         }
@@ -79,28 +81,31 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
     Ok(profile)
 }
 
-/// Adds the lines of `[NAME]` or `[profile NAME]`. An indented line below `s3 =` gets the key `s3.KEY`.
+/// Adds to `profile` the settings in the section `[NAME]` or `[profile NAME]` of the file `text`.
+///
+/// Settings may be nested: an indented line below `s3 =` gets the key `s3.KEY`.
 fn add_section(profile: &mut Profile, text: &str, name: &str) {
     let mut is_inside = false;
-    let mut group = None;
+    // The key without a value below which the current lines are nested, if any.
+    let mut parent_key = None;
     for line in text.lines() {
         let bare = line.trim();
         if let Some((section, _)) = bare.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             is_inside = section.strip_prefix("profile ").unwrap_or(section).trim() == name;
-            group = None;
+            parent_key = None;
         } else if is_inside
             && !bare.starts_with(['#', ';'])
             && let Some((key, value)) = bare.split_once('=')
         {
             let key = key.trim().to_ascii_lowercase();
             let value = value.trim().to_owned();
-            match &group {
-                Some(group) if line.starts_with([' ', '\t']) => {
-                    profile.insert(format!("{group}.{key}"), value);
+            match &parent_key {
+                Some(parent_key) if line.starts_with([' ', '\t']) => {
+                    profile.insert(format!("{parent_key}.{key}"), value);
                 }
-                _ if value.is_empty() => group = Some(key),
+                _ if value.is_empty() => parent_key = Some(key),
                 _ => {
-                    group = None;
+                    parent_key = None;
                     profile.insert(key, value);
                 }
             }

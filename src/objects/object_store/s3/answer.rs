@@ -47,16 +47,21 @@ pub(super) fn is_foreign(method: &str, answer: &Response) -> bool {
         404 if method == "HEAD" => is_html,
         404 => error_field(answer, "Code").is_none(),
         200 => {
-            let begins = |with: &[u8]| {
-                let front = answer.body.trim_ascii_start().get(..with.len());
-                front.is_some_and(|front| front.eq_ignore_ascii_case(with))
-            };
             // Some stores label their XML, or an empty response, as HTML.
-            let has_page = method == "HEAD" || (!answer.body.is_empty() && !begins(b"<?xml"));
-            (is_html && has_page) || begins(b"<html") || begins(b"<!doctype html")
+            let has_page = method == "HEAD"
+                || (!answer.body.is_empty() && !body_begins_with(answer, b"<?xml"));
+            (is_html && has_page)
+                || body_begins_with(answer, b"<html")
+                || body_begins_with(answer, b"<!doctype html")
         }
         _ => false,
     }
+}
+
+/// Whether the body begins with `text`, apart from white space and case.
+fn body_begins_with(answer: &Response, text: &[u8]) -> bool {
+    let front = answer.body.trim_ascii_start().get(..text.len());
+    front.is_some_and(|front| front.eq_ignore_ascii_case(text))
 }
 
 fn content_type(answer: &Response) -> String {
@@ -120,11 +125,11 @@ pub(super) fn region(answer: &Response) -> Option<String> {
         return None;
     }
     let named = answer.header("x-amz-bucket-region").map(str::to_owned);
+    let region = named.or_else(|| error_field(answer, "Region"))?;
     // The region becomes a part of a host name.
-    let is_name = |name: &String| {
-        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
-    named.or_else(|| error_field(answer, "Region")).filter(is_name)
+    let is_valid = !region.is_empty()
+        && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_valid.then_some(region)
 }
 
 /// Whether the store lacks a function. Some that lack conditional writes only name the header.
@@ -154,26 +159,31 @@ pub(super) fn lacks(what: &str) -> Error {
     Error::Refused(format!("the answer lacks {what}: is this a store that speaks S3?"))
 }
 
-/// A page of a list, with `base` taken off the front of each key.
+/// The key in the XML element `name` of a list's entry, without `base` in front.
+fn read_key(entry: &str, name: &str, base: &str) -> Option<String> {
+    Some(xml::text(entry, name)?.strip_prefix(base)?.to_owned())
+}
+
+fn read_object(entry: &str, base: &str) -> Option<Object> {
+    let size = xml::text(entry, "Size")?;
+    let modified = xml::time(entry, "LastModified")?;
+    Some(Object { key: read_key(entry, "Key", base)?, size: size.parse().ok()?, modified })
+}
+
+/// Parses one page of a response to ListObjectsV2, and takes `base` off the front of each key.
 pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
+    // Without its closing tag the list is cut short, or is no list at all.
     if !text.contains("</ListBucket") {
         return Err(lacks("the list"));
     }
 
-    let key =
-        |entry: &str, name: &str| Some(xml::text(entry, name)?.strip_prefix(base)?.to_owned());
-    let object = |entry: &str| {
-        let size = xml::text(entry, "Size")?;
-        let modified = xml::time(entry, "LastModified")?;
-        Some(Object { key: key(entry, "Key")?, size: size.parse().ok()?, modified })
-    };
-
-    let objects: Option<_> = xml::elements(text, "Contents").map(object).collect();
+    let objects: Option<_> =
+        xml::elements(text, "Contents").map(|entry| read_object(entry, base)).collect();
     let folders: Option<_> = xml::elements(text, "CommonPrefixes")
         // An element may hold several prefixes.
         .flat_map(|entry| entry.split_inclusive("</Prefix>"))
         .filter(|entry| entry.contains("<Prefix>"))
-        .map(|entry| key(entry, "Prefix"))
+        .map(|entry| read_key(entry, "Prefix", base))
         .collect();
     let next = match xml::text(text, "IsTruncated").as_deref() {
         Some("true") => {
@@ -183,7 +193,8 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     };
 
     let objects = objects.ok_or_else(|| lacks("the key, size or time of an object"))?;
-    Ok(Page { objects, folders: folders.ok_or_else(|| lacks("the prefix of a folder"))?, next })
+    let folders = folders.ok_or_else(|| lacks("the prefix of a folder"))?;
+    Ok(Page { objects, folders, next })
 }
 
 /// The errors of the objects that a bulk delete failed to remove, by key.

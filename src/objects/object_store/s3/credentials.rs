@@ -157,10 +157,11 @@ impl Source {
             Self::First(chain) => chain,
         };
 
-        let account = Account::read(variables, false)?;
+        let settings_have_keys = false;
+        let account = Account::read(variables, settings_have_keys)?;
         let address = address.as_ref();
         // A profile that assumes a role asks for another identity than the machine's.
-        let wants_other = origins.len() > 1 && account.setting(&[], "role_arn").is_some();
+        let assumes_other_role = origins.len() > 1 && account.setting(&[], "role_arn").is_some();
         let boxed = |role| Given::MachineRole(Box::new(role));
 
         for origin in origins.clone() {
@@ -168,7 +169,7 @@ impl Source {
                 Origin::Variables => keys_from_variables(&account)?.map(Given::Keys),
                 Origin::WebIdentity => Role::read(&account, region)?.map(Given::Role),
                 Origin::Profile => keys_from_profile(&account).map(Given::Keys),
-                Origin::Container | Origin::Instance if wants_other => None,
+                Origin::Container | Origin::Instance if assumes_other_role => None,
                 Origin::Container => MachineRole::for_container(variables, address)?.map(boxed),
                 Origin::Instance => MachineRole::for_instance(&account, address)?.map(boxed),
             };

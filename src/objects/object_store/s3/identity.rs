@@ -41,7 +41,8 @@ impl Identity {
         Ok((self.0.get_or_init(|| credentials), region))
     }
 
-    /// The headers that sign a node's GET, or its POST of `body`. The query of `target` must be canonical.
+    /// Returns the headers that sign a node's request to the AWS `service` at `server`: a GET of
+    /// `target`, or a POST if there is a `body`. The query of `target` must be canonical.
     pub async fn sign(
         &self,
         service: &str,
@@ -64,6 +65,7 @@ impl Identity {
             hash: hash.as_ref(),
         };
         let headers = signed_for(service, request, &keys, &region, Clock::System.now());
+        // The signature covers `host`, but that header is left to the caller's HTTP client.
         Ok(headers.into_iter().filter(|(name, _)| *name != "host").collect())
     }
 }

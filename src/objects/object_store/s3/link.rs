@@ -105,7 +105,7 @@ pub(super) struct Link {
     latest_keys: Mutex<Option<Arc<Keys>>>,
     has_answered: AtomicBool,
     /// Whether the store has refused a PUT without an MD5 checksum.
-    is_old: AtomicBool,
+    needs_md5: AtomicBool,
     /// Whether the store has sent an object with the usual headers.
     sends_headers: AtomicBool,
     /// How far the store's clock is ahead, in ms.
@@ -147,6 +147,7 @@ impl Address {
         // Some stores show their users an address with the bucket at its end.
         let base = url.path().trim_end_matches('/');
         let mut path = base.strip_suffix(&format!("/{bucket}")).unwrap_or(base).to_owned();
+        // The bucket goes either into the host name (virtual-hosted style) or into the path.
         if self.is_virtual && fits_into_host(bucket, &url) {
             let origin = url.origin().replacen("://", &format!("://{bucket}."), 1);
             url = Url::parse(&origin).ok_or_else(wrong)?;
@@ -175,7 +176,8 @@ impl Link {
     /// Completes the settings from the environment and the profile, and prepares the connection. It
     /// sends nothing.
     pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
-        let account = Account::read(&variables, !matches!(settings.keys, Source::First(_)))?;
+        let settings_have_keys = !matches!(settings.keys, Source::First(_));
+        let account = Account::read(&variables, settings_have_keys)?;
         let setting_or = |configured: &Option<String>, names: &[&str], key: &str| {
             configured.clone().or_else(|| account.setting(names, key))
         };
@@ -200,7 +202,7 @@ impl Link {
             credentials,
             latest_keys: Mutex::default(),
             has_answered: false.into(),
-            is_old: settings.is_old.into(),
+            needs_md5: settings.needs_md5.into(),
             sends_headers: false.into(),
             skew_ms: 0.into(),
         })
@@ -249,11 +251,12 @@ impl Link {
     /// region, the store's time, new keys, or an MD5 checksum. A busy store is a failure.
     pub(super) async fn send(&self, call: Call<'_>) -> Result<Response, Failure> {
         let mut adaptations = 0;
-        let mut is_old = self.is_old.load(Ordering::Relaxed);
+        let mut needs_md5 = self.needs_md5.load(Ordering::Relaxed);
         loop {
             let keys = self.credentials.keys().await?;
             let route = self.route.lock().clone();
-            let answer = self.send_once(&route, &keys, &call, is_old).await?;
+            let answer = self.send_once(&route, &keys, &call, needs_md5).await?;
+            // A proxy may answer in the store's place.
             if self.is_foreign(&call, &answer) {
                 let origin = route.endpoint.url.origin();
                 let status = answer.status;
@@ -271,13 +274,15 @@ impl Link {
             }
             if answer.status < 300 {
                 // MD5 is remembered for later requests only once it has led to a success.
-                self.is_old.fetch_or(is_old, Ordering::Relaxed);
+                self.needs_md5.fetch_or(needs_md5, Ordering::Relaxed);
             }
 
             if adaptations == ADAPTATIONS_MAX {
                 return Ok(answer);
             }
             adaptations += 1;
+
+            // Find a correction. An answer that suggests none, a success included, is returned.
             if let Some(moved) = region(&answer).filter(|region| *region != route.region) {
                 let address = self.address.clone();
                 let route = aside(move || address.route(&moved).map_err(Error::Refused)).await?;
@@ -285,11 +290,13 @@ impl Link {
             } else if let Some(time) = store_time(&answer) {
                 self.adopt_store_time(time);
             } else if has_code(&answer, &STALE_KEYS) {
+                // The same keys would only be refused again.
                 if self.credentials.replace(&keys).await? == keys {
                     return Ok(answer);
                 }
-            } else if call.method == "PUT" && matches!(answer.status, 400 | 501) && !is_old {
-                is_old = true;
+            } else if call.method == "PUT" && matches!(answer.status, 400 | 501) && !needs_md5 {
+                // Older stores know no checksum but MD5, and say so in many ways.
+                needs_md5 = true;
             } else {
                 return Ok(answer);
             }
@@ -328,21 +335,22 @@ impl Link {
             && (self.sends_headers.load(Ordering::Relaxed) || answer::is_message(answer))
     }
 
-    /// Signs a request and sends it. With `is_old`, a PUT gets an MD5 checksum.
+    /// Signs a request and sends it. With `needs_md5`, a PUT gets an MD5 checksum.
     async fn send_once(
         &self,
         route: &Route,
         keys: &Keys,
         call: &Call<'_>,
-        is_old: bool,
+        needs_md5: bool,
     ) -> Result<Response, Error> {
         let (body, checksum) = call.body.clone().unzip();
         let checksum = match checksum {
-            Some(_) if is_old && call.method == "PUT" => Checksum::Md5,
+            Some(_) if needs_md5 && call.method == "PUT" => Checksum::Md5,
             checksum => checksum.unwrap_or(Checksum::None),
         };
         let content = body.clone().unwrap_or_default();
-        let (hash, header) = if content.len() <= HASHED_HERE_MAX {
+        // Hashing a large body takes long, and then runs on another thread.
+        let (hash, checksum_header) = if content.len() <= HASHED_HERE_MAX {
             checksums(&content, checksum)
         } else {
             aside(move || Ok(checksums(&content, checksum))).await?
@@ -351,7 +359,7 @@ impl Link {
         let url = &route.endpoint.url;
         let method = call.method;
         let mut headers = call.headers.clone();
-        headers.extend(header.into_iter().chain([("host", url.host())]));
+        headers.extend(checksum_header.into_iter().chain([("host", url.host())]));
         let path = match call.key {
             Some(key) => format!("{}/{}", route.path, encoded(&self.whole_key(key))),
             None if route.path.is_empty() => "/".to_owned(),

@@ -20,7 +20,8 @@ pub(super) enum MachineRole {
 }
 
 impl MachineRole {
-    /// The container's role, if the variables name one. `base` is the setting that a relative URI needs.
+    /// Returns the container's role, if a setting or the variables name the address of its keys.
+    /// `base` is the address from the settings. A relative URI in the variables is appended to it.
     pub(super) fn for_container(
         variables: &Variables,
         base: Option<&Named>,
@@ -105,7 +106,8 @@ impl MachineRole {
     }
 }
 
-/// Opens a session, asks for the name of the role, and then for its keys.
+/// Asks an EC2 instance's metadata service for keys, by IMDSv2: opens a session, asks for the name
+/// of the role, and then for its keys. Returns the JSON of that last answer.
 async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
     let base = server.path().trim_end_matches('/');
     let path = format!("{base}/latest/api/token");

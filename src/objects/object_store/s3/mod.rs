@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     pub(crate) keys: Source,
     pub(crate) storage_class: Option<String>,
     /// Whether the store knows no checksum but MD5.
-    pub(crate) is_old: bool,
+    pub(crate) needs_md5: bool,
 }
 
 impl Settings {
@@ -62,7 +62,7 @@ impl Settings {
             is_virtual: None,
             keys: Source::First(Chain::new(Origin::FOR_TOOLS)),
             storage_class: None,
-            is_old: false,
+            needs_md5: false,
         })
     }
 }
@@ -115,6 +115,7 @@ impl S3 {
         call.answer_max = LIST_BYTES_MAX;
         let answer = self.link.send(call).await?;
 
+        // A 400 may also be about expired keys, which says nothing about the kind of request.
         if matches!(answer.status, 400 | 405 | 501) && !has_code(&answer, &STALE_KEYS) {
             self.deletes_singly.store(true, Ordering::Relaxed);
             let error = Error::Unavailable(self.link.refusal(&answer));
@@ -159,6 +160,7 @@ impl Backend for S3 {
             let answer = self.link.send(call).await?;
             match answer.status {
                 200 | 206 => Ok(Found::Object(http::content(answer, range, bytes_max)?)),
+                // The range begins beyond the object.
                 416 => Ok(Found::Object(Bytes::new())),
                 _ if is_missing(&answer) => Ok(Found::Missing),
                 _ if may_be_missing(&answer) => Ok(Found::Denied(self.link.refusal(&answer))),

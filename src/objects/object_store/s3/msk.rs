@@ -32,8 +32,10 @@ pub fn is_asked(setting: &dyn Fn(&str) -> Option<String>) -> bool {
 }
 
 impl Identity {
-    /// The login for a client's settings. `hosts` are those at which a mirror link may log in. A
-    /// tool passes `None`, and may log in anywhere, and name a profile.
+    /// Builds the IAM login for a Kafka client whose settings `setting` looks up.
+    ///
+    /// `hosts` are those at which a broker's mirror link may log in. A tool passes `None`: it may
+    /// log in anywhere, and may name an AWS profile.
     pub fn login(
         self,
         setting: &dyn Fn(&str) -> Option<String>,
@@ -51,6 +53,7 @@ impl Identity {
             .transpose()?
             .unwrap_or_default();
         let profile = if hosts.is_none() { options.remove("awsProfileName") } else { None };
+        // Refuse any other option, since to ignore it could change who logs in.
         if let Some(option) =
             options.keys().find(|option| !IGNORED_OPTIONS.contains(&option.as_str()))
         {
@@ -69,6 +72,7 @@ impl Identity {
             _ => std::env::var(name).ok(),
         });
 
+        // Each login gets a fresh token, but only for a host that is allowed.
         Ok(Login::with_tokens(Box::new(move |host| {
             let is_allowed = hosts
                 .as_ref()

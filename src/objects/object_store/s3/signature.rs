@@ -28,7 +28,8 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
     signed_for("s3", request, keys, region, now)
 }
 
-/// Like [`signed`], for any `service` of AWS.
+/// Signs a request to the AWS `service` by Signature Version 4, and returns all its headers: the
+/// given ones, and those with the time, the body's hash, the session token and the signature.
 pub(super) fn signed_for(
     service: &str,
     request: Unsigned<'_>,
@@ -43,6 +44,7 @@ pub(super) fn signed_for(
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
 
+    // The "canonical request" is the text that is signed.
     let mut lines = String::new();
     for (name, value) in &headers {
         writeln!(lines, "{name}:{value}").expect("writing to a String cannot fail");
@@ -50,7 +52,8 @@ pub(super) fn signed_for(
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
 
-    let scope = format!("{}/{region}/{service}/aws4_request", &time[..8]);
+    let date = &time[..8];
+    let scope = format!("{date}/{region}/{service}/aws4_request");
     let id = &keys.id;
     let signature = signature(&canonical, keys, &time, &scope);
     let authorization = format!(

@@ -26,7 +26,8 @@ pub(super) struct Role {
 }
 
 impl Role {
-    /// The IAM role named by the environment variables or the AWS profile, if any.
+    /// Reads the IAM role and its token, as the environment variables or the AWS profile name them.
+    /// Returns `None` if they name no token file. `region` is the bucket's.
     pub(super) fn read(account: &Account, region: &str) -> Result<Option<Self>, String> {
         let file = account.setting(&["AWS_WEB_IDENTITY_TOKEN_FILE"], "web_identity_token_file");
         let Some(file) = file else { return Ok(None) };
@@ -102,6 +103,7 @@ impl Role {
                 | "RequestLimitExceeded" => Setback::Busy,
                 // Also the answer when the keys of the token's issuer could not be fetched.
                 "InvalidIdentityToken" => Setback::Doubtful,
+                // A success without keys does not come from the service itself.
                 _ if answer.status == 200 => Setback::Away,
                 _ => Setback::Refused,
             };

@@ -135,9 +135,12 @@ impl AzureIdentity {
         };
         let client = self.client.clone().or_else(|| variable("AZURE_CLIENT_ID"));
 
+        // A token file and a managed identity are complete. An application needs more settings,
+        // below.
         let proof = match choice {
             Choice { token_file: Some(file), .. } => {
-                return read_token(&file).map(|_| Source::File(file));
+                read_token(&file)?;
+                return Ok(Source::File(file));
             }
             Choice { secret: Some(secret), .. } => Proof::Secret(secret),
             Choice { assertion_file: Some(file), .. } => {
@@ -145,7 +148,8 @@ impl AzureIdentity {
                 Proof::Assertion(file)
             }
             Choice { managed: Some(address), .. } => {
-                // The header is a secret of the variable's address, and of no other.
+                // The secret in `IDENTITY_HEADER` belongs to the address in `IDENTITY_ENDPOINT`. It
+                // must not be sent to an address from the settings.
                 let header =
                     if self.choice.managed.is_none() { variable("IDENTITY_HEADER") } else { None };
                 let advice = "Check that the machine has a managed identity. If it has several, name one in \
@@ -226,7 +230,8 @@ impl Source {
     }
 }
 
-/// Asks for a token by the client credentials grant.
+/// Asks Microsoft Entra ID for an application's token, by OAuth's client credentials grant. The
+/// application proves its identity by a secret, or by a token from a file.
 async fn fetch_for_application(
     server: &Server,
     client: &Named,
@@ -242,12 +247,14 @@ async fn fetch_for_application(
     let (name, secret) = match proof.clone() {
         Proof::Secret(secret) => ("client_secret", secret.value().to_owned()),
         Proof::Assertion(file) => {
+            // Kubernetes replaces the file from time to time, so read it for each request.
             fields.push(("client_assertion_type", JWT_BEARER));
             ("client_assertion", reread(move || file.read()).await?)
         }
     };
     fields.push((name, &secret));
 
+    // `issuer` does not send credentials again soon after they were refused.
     let request = async { server.read(&server.post(&fields, &[&secret]).await?, Token::issued) };
     issuer.ask(server.fingerprint(&[client.value(), &secret]), request).await
 }
@@ -267,6 +274,7 @@ async fn fetch_managed(
     };
     let mut fields = vec![("api-version", version), ("resource", RESOURCE)];
     fields.extend(client.map(|client| ("client_id", client.value())));
+    // An address without a path gets the usual one.
     let path = match server.path().split('?').next() {
         None | Some("/") => "/metadata/identity/oauth2/token",
         Some(path) => path,

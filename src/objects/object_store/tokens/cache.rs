@@ -80,9 +80,13 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         Self { fetch, state, turn: Arc::default() }
     }
 
-    /// The credential for a request. If it has expired and cannot be renewed, the store decides: clocks may differ.
+    /// Returns the credential for a request, and starts a renewal if one is due. It waits for the
+    /// renewal only if there is no valid credential, or if that comes from a file.
+    ///
+    /// A credential that has expired and cannot be renewed is returned all the same. The store then
+    /// decides, since its clock may differ.
     pub(crate) async fn get(&self) -> Result<Arc<T>, Error> {
-        let (is_valid, is_local) = {
+        let (is_valid, is_from_file) = {
             let state = self.state.lock();
             let now = Instant::now();
             if now < state.renewal {
@@ -101,7 +105,7 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         let renewal = turn.and_then(|turn| self.renew_if_due(turn));
         // A file is read quickly, and its old content may have expired long ago.
         if let Some(renewal) = renewal
-            && (!is_valid || is_local)
+            && (!is_valid || is_from_file)
         {
             renewal.await.map_err(|_| not_renewed())?;
         }

@@ -57,7 +57,8 @@ pub(super) enum Credentials {
 }
 
 impl GoogleIdentity {
-    /// Takes its keys out of the store's settings. `prefix` is only for messages. Pure.
+    /// Reads the settings of the identity. `take` removes a key from the store's settings, and
+    /// returns its value. `prefix` is only for messages. Pure.
     pub(crate) fn parse(
         prefix: &str,
         take: &mut dyn FnMut(&str) -> Option<String>,
@@ -72,6 +73,8 @@ impl GoogleIdentity {
         let default = setting("credentials.default");
         at_most_one(&[&json, &file, &metadata])?;
 
+        // `credentials.default=false` asks for no credentials. `true` asks for those of the
+        // environment, and so excludes any in the settings.
         let is_anonymous = match &default {
             Some(flag) if flag.value().eq_ignore_ascii_case("false") => true,
             Some(flag) if !flag.value().eq_ignore_ascii_case("true") => {
@@ -117,8 +120,10 @@ impl GoogleIdentity {
 /// The file of `gcloud auth application-default login`, if there is one.
 fn gcloud_credentials_file(variables: &Variables) -> Option<Named> {
     let variable = |name| Some(Named::variable(variables, name)?.value().to_owned());
-    let in_home = || Some(format!("{}/.config/gcloud", variable("HOME")?));
-    let folder = variable("CLOUDSDK_CONFIG").or_else(in_home)?;
+    let folder = match variable("CLOUDSDK_CONFIG") {
+        Some(folder) => folder,
+        None => format!("{}/.config/gcloud", variable("HOME")?),
+    };
     let path = format!("{folder}/application_default_credentials.json");
     Path::new(&path).is_file().then(|| Named::new("gcloud's default credentials", &path))
 }
@@ -152,6 +157,7 @@ impl Source {
             }
         };
 
+        // Read the credentials anew, since their file may have been replaced.
         let Plan { first, impersonation, credential } = reread(move || credentials.plan()).await?;
         let grant = match first {
             First::Token(token) => return Ok(Issued::local(token)),
@@ -216,6 +222,11 @@ fn needed<'a>(json: &'a Value, name: &str) -> Result<&'a str, String> {
     field(json, name).ok_or_else(|| format!("the field {name} is missing"))
 }
 
+/// The JSON's field `name`, as a field of the same name in a form.
+fn form_field(json: &Value, name: &'static str) -> Result<(&'static str, String), String> {
+    Ok((name, needed(json, name)?.to_owned()))
+}
+
 impl Plan {
     /// Reads Google's JSON credentials: a bare token, or an identity that may impersonate a service
     /// account.
@@ -228,6 +239,7 @@ impl Plan {
             return Ok(Self { first: First::Token(token), impersonation: None, credential });
         }
 
+        // `address` is where the identity's token is exchanged for a service account's, if it is.
         let url = "service_account_impersonation_url";
         let (identity, address) = match needed(json, "type")? {
             "impersonated_service_account" => {
@@ -259,7 +271,8 @@ impl Plan {
             lifetime_s: lifetime_s.unwrap_or(HOUR_S.unsigned_abs()),
         });
 
-        // An assertion differs each time, and its key is in the JSON.
+        // The fingerprint recognizes credentials that were refused. It leaves out a signed
+        // assertion, which differs each time, and whose key is in the JSON anyway.
         let subject_token = grant.secrets.iter().find(|(name, _)| *name == "subject_token");
         let credential =
             Fingerprint::of(&[&*json.to_string(), subject_token.map_or("", |(_, token)| token)]);
@@ -301,23 +314,25 @@ impl Grant {
     /// The grant for a user's refresh token.
     fn for_user(json: &Value) -> Result<Self, String> {
         let address = Named::new("token_uri", field(json, "token_uri").unwrap_or(TOKEN_URI));
-        let copy = |name| needed(json, name).map(|value| (name, value.to_owned()));
+
         Ok(Self {
-            fields: vec![("grant_type", "refresh_token".to_owned()), copy("client_id")?],
-            secrets: vec![copy("client_secret")?, copy("refresh_token")?],
+            fields: vec![
+                ("grant_type", "refresh_token".to_owned()),
+                form_field(json, "client_id")?,
+            ],
+            secrets: vec![form_field(json, "client_secret")?, form_field(json, "refresh_token")?],
             server: Server::for_logins(&address, "Run `gcloud auth application-default login`")?,
         })
     }
 
     /// The grant that exchanges the token of another issuer (workload identity federation).
     fn for_external_account(json: &Value) -> Result<Self, String> {
-        let copy = |name| needed(json, name).map(|value| (name, value.to_owned()));
         let mut fields = vec![
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange".to_owned()),
             ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token".to_owned()),
             ("scope", PLATFORM_SCOPE.to_owned()),
-            copy("audience")?,
-            copy("subject_token_type")?,
+            form_field(json, "audience")?,
+            form_field(json, "subject_token_type")?,
         ];
         let project = field(json, "workforce_pool_user_project");
         fields.extend(project.map(|name| ("options", json!({"userProject": name}).to_string())));

@@ -37,8 +37,10 @@ pub(crate) struct Issuer {
 }
 
 impl Issuer {
-    /// Runs `requests` and records the outcome. Fails at once, without running them, if the service
-    /// has recently refused `credential`.
+    /// Runs `requests` to the token service, and records the outcome for the node's health checks.
+    /// A temporary failure becomes `Error::Unavailable`, and a lasting one `Error::Refused`.
+    ///
+    /// Fails at once, without running them, if the service has recently refused `credential`.
     pub(crate) async fn ask<T>(
         &self,
         credential: Fingerprint,
@@ -57,13 +59,15 @@ impl Issuer {
                 dependency.accepted();
                 Ok(issued)
             }
-            Err((setback, why)) if self.record_setback(setback) => {
-                dependency.unavailable(&why);
-                Err(Error::Unavailable(why))
-            }
-            Err((_, why)) => {
-                dependency.refused(credential, PAUSE, &why);
-                Err(Error::Refused(why))
+            Err((setback, why)) => {
+                let is_temporary = self.record_setback(setback);
+                if is_temporary {
+                    dependency.unavailable(&why);
+                    Err(Error::Unavailable(why))
+                } else {
+                    dependency.refused(credential, PAUSE, &why);
+                    Err(Error::Refused(why))
+                }
             }
         }
     }

@@ -51,6 +51,8 @@ impl Token {
         // Azure writes some numbers as strings.
         let number = |name| answer[name].as_i64().or_else(|| field(answer, name)?.parse().ok());
         let left = number("expires_on").map(|end| end.saturating_sub(Clock::System.now() / 1_000));
+
+        // An answer may state the lifetime, the end, or both. The earlier one counts.
         let seconds = number("expires_in").into_iter().chain(left).min();
         let lifetime = seconds.map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
         Some(Issued::expiring(Self::new(field(answer, "access_token")?)?, lifetime))

@@ -106,6 +106,7 @@ impl Server {
         let comma = if why.is_empty() { "" } else { ", " };
         let why = format!("it answers {}{comma}{why}", answer.status);
 
+        // `temporarily_unavailable` is OAuth's error code for a busy server.
         let is_busy =
             matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status);
         if is_busy || why.contains("temporarily_unavailable") {
