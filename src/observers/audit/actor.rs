@@ -140,11 +140,12 @@ async fn produce(
 ) -> Result<(), ClientError> {
     let topic: &str = &spec.audit.topic;
     let topics = [topic.to_owned()];
-    cluster.metadata(Some(&topics), false).await?;
+    let allow_auto_creation = false;
+    cluster.metadata(Some(&topics), allow_auto_creation).await?;
     if cluster.topic_id(topic).is_none() {
         let factor = spec.config.load().added_replication_factor();
         create(cluster, topic, factor).await?;
-        cluster.metadata(Some(&topics), false).await?;
+        cluster.metadata(Some(&topics), allow_auto_creation).await?;
     }
 
     let mut batch = BatchBuilder::new();
@@ -154,8 +155,11 @@ async fn produce(
         batch.append(event.timestamp.min(timestamp_max), None, Some(&text));
     }
 
-    let leader = cluster.connect_to_leader(topic, 0).await?;
-    produce::send(&*leader, Target::new(topic, 0), batch.build(), REPLICATION_MS).await.map(drop)
+    // The topic has a single partition, so that events keep their order.
+    let partition = 0;
+    let leader = cluster.connect_to_leader(topic, partition).await?;
+    produce::send(&*leader, Target::new(topic, partition), batch.build(), REPLICATION_MS).await?;
+    Ok(())
 }
 
 /// Creates the topic with one partition, so that events keep their order.

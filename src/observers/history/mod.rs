@@ -1,4 +1,5 @@
-//! A node's copy of the cluster's history.
+//! A node's copy of the cluster's history: the list of events, such as elections and changes by
+//! users, that `vltava events` shows.
 //!
 //! # The life of an event
 //!
@@ -208,6 +209,7 @@ impl History {
         // Ignore events that were meant for an earlier process of this node. They continue from
         // what that process had, so they could leave a gap here.
         if theirs.receiver == self.run {
+            // An event with a line break would damage the file, which has one event on each line.
             for json in theirs.events.iter().filter(|json| !json.contains('\n')) {
                 match decode(json) {
                     Ok(event) => self.add(&mut self.state.lock(), json.as_str().into(), event),
@@ -216,12 +218,14 @@ impl History {
             }
         }
 
+        // The message says for how long each node has been silent. Keep the newer news of each.
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         let room = NODES_MAX.saturating_sub(state.heard.len());
         for (id, silence) in theirs.silences.iter().take(room) {
-            let then = now - (*silence).clamp(0, now.max(0));
-            state.heard.entry(*id).and_modify(|heard| *heard = then.max(*heard)).or_insert(then);
+            let heard_at = now - (*silence).clamp(0, now.max(0));
+            let last_heard = state.heard.entry(*id).or_insert(heard_at);
+            *last_heard = heard_at.max(*last_heard);
         }
         true
     }

@@ -1,4 +1,5 @@
-//! Holds a node's events within a limit of bytes, and chooses the events to send to a node that
+//! Holds the events of the cluster's history, which `vltava events` shows, within a limit of bytes.
+//! Each class of events has its own share of that. Also chooses the events to send to a node that
 //! lacks some. Pure.
 //!
 //! The events of one run (one process of a node) travel in the order of their numbers. So the last
@@ -72,6 +73,7 @@ impl Store {
                 .events
                 .remove(&oldest)
                 .map_or(0, |dropped| dropped.json.len() + OVERHEAD_BYTES);
+            // Remember up to which time the history is incomplete.
             index.dropped_until = index.dropped_until.max(time).min(now);
         }
         true

@@ -105,7 +105,8 @@ impl Telemetry {
         Ok(instance.subscription.clone())
     }
 
-    /// Stores the metrics of a push.
+    /// Handles a PushTelemetry request: validates it against the client's subscription, and stores
+    /// its metrics for the next scrapes.
     ///
     /// # Errors
     /// Kafka's: `INVALID_REQUEST` after the last push, `THROTTLING_QUOTA_EXCEEDED`, `UNKNOWN_SUBSCRIPTION_ID`,
@@ -120,6 +121,8 @@ impl Telemetry {
         let mut state = self.state.lock();
         let instance = state.instance(configs, client, now);
         let verdict = validate_push(instance, push, self.push_bytes_max, now);
+        // The client's state changes even if the push is refused. After these two errors it may ask
+        // for its subscription again at once.
         instance.terminating = push.terminating;
         instance.must_ask = matches!(
             verdict,
@@ -129,6 +132,7 @@ impl Telemetry {
         let codec = verdict?;
         drop(state);
 
+        // Decompress and decode without the lock.
         if push.metrics.is_empty() {
             return Ok(());
         }
@@ -180,6 +184,8 @@ fn validate_push(
     if instance.terminating {
         return Err(ErrorCode::InvalidRequest);
     }
+    // A client's last push is exempt from the interval. `may_push` also records the time of the
+    // push.
     if !instance.may_push(now) && !push.terminating {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }

@@ -90,6 +90,7 @@ fn decode_metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
     let mut is_delta = false;
     let mut is_counter = false;
     for_each_field(bytes, |number, field| match (number, field) {
+        // Metric.name
         (1, Field::Bytes(text)) => {
             name = std::str::from_utf8(text).ok()?;
             Some(())
@@ -105,6 +106,7 @@ fn decode_metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
         (7, Field::Bytes(sum)) => for_each_field(sum, |number, field| {
             match (number, field) {
                 (1, Field::Bytes(point)) => data_points.push(point),
+                // Temporality 1 is AGGREGATION_TEMPORALITY_DELTA.
                 (2, Field::Varint(temporality)) => is_delta = temporality == 1,
                 (3, Field::Varint(monotonic)) => is_counter = monotonic != 0,
                 _ => {}

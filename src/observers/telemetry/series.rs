@@ -66,6 +66,7 @@ impl Series {
         self.stored.retain(|_, stored| stored.keep_until > now);
 
         let mut families: Vec<Family> = Vec::new();
+        // The map is sorted by name, so the series of one family are adjacent.
         for (key, stored) in &self.stored {
             if families.last().is_none_or(|family| family.name != key.name) {
                 families.push(Family {
@@ -91,6 +92,5 @@ impl Series {
 
 /// A metric's name in Prometheus's alphabet, with a prefix that none of the node's own metrics has.
 fn series_name(name: &str) -> String {
-    let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    format!("client_telemetry_{}", name.chars().map(legal).collect::<String>())
+    format!("client_telemetry_{}", name.replace(|c: char| !c.is_ascii_alphanumeric(), "_"))
 }

@@ -89,6 +89,8 @@ fn encode_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
         "status": if span.error.is_some() { json!({"code": FAILED}) } else { json!({}) },
     })];
 
+    // A request is handled locally until it begins to wait, as for replication or for records. Each
+    // stage has its start and end in microseconds after `ready`.
     let local_end_us = took.queued_us + took.waited_from_us.unwrap_or(took.handled_us);
     let stages = [
         ("queue", 0, took.queued_us),

@@ -56,6 +56,7 @@ impl Exporter {
             .enable_all()
             .build()
             .map_err(|error| error.to_string())?;
+
         let (queue, received) = sync_channel(settings.queue_max);
         let share = settings.share;
         let lost = Arc::<AtomicU64>::default();
@@ -110,6 +111,7 @@ impl Sender {
     /// when its first span has waited for `delay`, and on a flush.
     fn run(mut self, received: &Receiver<Item>) {
         let mut batch = Vec::new();
+        // When the batch must be sent; `None` while it is empty.
         let mut due = None;
         loop {
             let wait =
@@ -144,6 +146,7 @@ impl Sender {
         let export = encode(batch, &self.settings.resource, now, &mut self.random);
 
         let mut why = String::new();
+        // Each attempt has the pause that follows its failure. The last has none.
         for mut pause in PAUSES.into_iter().map(Some).chain([None]) {
             match self.post(&export) {
                 Ok(answer) if (200..300).contains(&answer.status) => {
@@ -153,6 +156,7 @@ impl Sender {
                 Ok(answer) => {
                     why = format!("the collector returned HTTP status {}", answer.status);
                     if answer.status == UNSUPPORTED_MEDIA_TYPE {
+                        // Try the other encoding at once, and keep it for later batches.
                         self.settings.is_protobuf = !self.settings.is_protobuf;
                         continue;
                     }

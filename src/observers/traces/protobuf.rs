@@ -52,8 +52,10 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, value) in json.as_object().into_iter().flatten() {
         let (number, kind) = field(outer, name).expect("the table has all fields of `encode`");
-        for value in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
+        let repeated = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        for value in repeated {
             let text = value.as_str().unwrap_or_default();
+            // OTLP's JSON has integers of 64 bits as strings.
             let integer = || value.as_i64().or_else(|| text.parse().ok()).unwrap_or(0);
             let (wire_type, content) = match kind {
                 Kind::Message => (BYTES, message(name, value)),
@@ -63,6 +65,7 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
                 Kind::Time => (FIXED_64, integer().to_le_bytes().into()),
             };
 
+            // A field is its tag, then a length or the varint's value, and then its content.
             write_unsigned(&mut out, number << 3 | wire_type);
             match wire_type {
                 BYTES => write_unsigned(&mut out, content.len() as u64),

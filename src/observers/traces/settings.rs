@@ -31,80 +31,108 @@ pub(super) struct Settings {
     pub(super) resource: Vec<(String, String)>,
 }
 
+/// The variables of the environment.
+struct Variables<'a>(&'a Map);
+
+impl<'a> Variables<'a> {
+    /// The trimmed value of a variable. An empty one counts as not set.
+    fn get(&self, name: &str) -> Option<&'a str> {
+        self.0.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
+    }
+
+    /// The exporter's setting `name`. The variable that is specific to traces takes precedence.
+    fn otlp(&self, name: &str) -> Option<&'a str> {
+        self.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
+            .or_else(|| self.get(&format!("OTEL_EXPORTER_OTLP_{name}")))
+    }
+
+    fn number(&self, name: &str, default: u64) -> Result<u64, String> {
+        number(self.get(name), name, default)
+    }
+
+    /// A number of spans, which is at least 1.
+    fn size(&self, name: &str, default: u64) -> Result<usize, String> {
+        Ok(usize::try_from(self.number(name, default)?.max(1)).unwrap_or(usize::MAX))
+    }
+
+    /// Whether traces are asked for: by the choice of the exporter, or else by an endpoint.
+    fn is_tracing_enabled(&self) -> Result<bool, String> {
+        if self.get("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+            return Ok(false);
+        }
+        match self.get("OTEL_TRACES_EXPORTER") {
+            None => Ok(self.otlp("ENDPOINT").is_some()),
+            Some("none") => Ok(false),
+            Some(exporters) if list_items(exporters).any(|exporter| exporter == "otlp") => Ok(true),
+            Some(other) => {
+                Err(format!("OTEL_TRACES_EXPORTER={other}: only otlp and none are known"))
+            }
+        }
+    }
+
+    /// The collector's address. The general endpoint lacks the path for traces, which is added.
+    fn collector_url(&self) -> Result<Url, String> {
+        let address = match self.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") {
+            Some(whole) => whole.to_owned(),
+            None => {
+                let base =
+                    self.get("OTEL_EXPORTER_OTLP_ENDPOINT").unwrap_or("http://localhost:4318");
+                format!("{}/v1/traces", base.trim_end_matches('/'))
+            }
+        };
+        Url::parse(&address).ok_or_else(|| {
+            if address.contains('@') {
+                // The URL may contain a password, which the log must not show.
+                "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
+                 OTEL_EXPORTER_OTLP_HEADERS"
+                    .to_owned()
+            } else {
+                format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address")
+            }
+        })
+    }
+}
+
 impl Settings {
     /// Reads the settings from the environment variables. Returns `None` if tracing is disabled or
     /// not configured.
     pub(super) fn read(variables: &Map) -> Result<Option<Self>, String> {
-        let value = |name: &str| {
-            variables.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
-        };
-        // The variables that are specific to traces take precedence.
-        let otlp = |name: &str| {
-            let specific = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
-            specific.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
-        };
-
-        let is_disabled =
-            value("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        match value("OTEL_TRACES_EXPORTER") {
-            _ if is_disabled => return Ok(None),
-            None if otlp("ENDPOINT").is_none() => return Ok(None),
-            Some("none") => return Ok(None),
-            Some(exporters) if list_items(exporters).any(|exporter| exporter == "otlp") => {}
-            None => {}
-            Some(other) => {
-                return Err(format!("OTEL_TRACES_EXPORTER={other}: only otlp and none are known"));
-            }
+        let variables = Variables(variables);
+        if !variables.is_tracing_enabled()? {
+            return Ok(None);
         }
-        if otlp("PROTOCOL") == Some("grpc") {
+        if variables.otlp("PROTOCOL") == Some("grpc") {
             return Err(
                 "OTEL_EXPORTER_OTLP_PROTOCOL=grpc is not supported: traces are sent over HTTP, usually to port 4318"
                     .to_owned(),
             );
         }
-
-        let address = match value("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") {
-            Some(whole) => whole.to_owned(),
-            None => {
-                let base = value("OTEL_EXPORTER_OTLP_ENDPOINT").unwrap_or("http://localhost:4318");
-                format!("{}/v1/traces", base.trim_end_matches('/'))
-            }
-        };
-        let url = Url::parse(&address).ok_or_else(|| {
-            if address.contains('@') {
-                // The URL may contain a password, which the log must not show.
-                "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
-                     OTEL_EXPORTER_OTLP_HEADERS"
-                    .to_owned()
-            } else {
-                format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address")
-            }
-        })?;
+        let url = variables.collector_url()?;
 
         let mut tls = Map::new();
-        if let Some(file) = otlp("CERTIFICATE") {
+        if let Some(file) = variables.otlp("CERTIFICATE") {
             tls.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
             tls.insert("ssl.truststore.location".to_owned(), file.to_owned());
         }
 
-        let timeout_ms = number(otlp("TIMEOUT"), "OTEL_EXPORTER_OTLP_TIMEOUT", 10_000)?;
-        let read_number = |name: &str, default: u64| number(value(name), name, default);
-        let read_size = |name: &str, default: u64| {
-            Ok::<_, String>(
-                usize::try_from(read_number(name, default)?.max(1)).unwrap_or(usize::MAX),
-            )
-        };
+        let timeout_ms = number(variables.otlp("TIMEOUT"), "OTEL_EXPORTER_OTLP_TIMEOUT", 10_000)?;
+        let delay_ms = variables.number("OTEL_BSP_SCHEDULE_DELAY", 5_000)?;
+        let batch_max = variables.size("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?;
+        let queue_max = variables.size("OTEL_BSP_MAX_QUEUE_SIZE", 2_048)?.min(QUEUE_MAX);
+        let share =
+            share(variables.get("OTEL_TRACES_SAMPLER"), variables.get("OTEL_TRACES_SAMPLER_ARG"))?;
+
         Ok(Some(Self {
             url,
             tls,
-            headers: pairs(otlp("HEADERS").unwrap_or_default()),
-            is_protobuf: otlp("PROTOCOL") == Some("http/protobuf"),
+            headers: pairs(variables.otlp("HEADERS").unwrap_or_default()),
+            is_protobuf: variables.otlp("PROTOCOL") == Some("http/protobuf"),
             timeout: Duration::from_millis(timeout_ms),
-            delay: Duration::from_millis(read_number("OTEL_BSP_SCHEDULE_DELAY", 5_000)?),
-            batch_max: read_size("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
-            queue_max: read_size("OTEL_BSP_MAX_QUEUE_SIZE", 2_048)?.min(QUEUE_MAX),
-            share: share(value("OTEL_TRACES_SAMPLER"), value("OTEL_TRACES_SAMPLER_ARG"))?,
-            resource: resource(&value),
+            delay: Duration::from_millis(delay_ms),
+            batch_max,
+            queue_max,
+            share,
+            resource: resource(&variables),
         }))
     }
 }
@@ -137,9 +165,9 @@ fn share(sampler: Option<&str>, argument: Option<&str>) -> Result<f64, String> {
 
 /// Returns the resource attributes. `OTEL_SERVICE_NAME` overrides a `service.name` among them, and
 /// the default name is `vltava`.
-fn resource<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Vec<(String, String)> {
-    let mut resource = pairs(value("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
-    let name = value("OTEL_SERVICE_NAME").map(str::to_owned);
+fn resource(variables: &Variables<'_>) -> Vec<(String, String)> {
+    let mut resource = pairs(variables.get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
+    let name = variables.get("OTEL_SERVICE_NAME").map(str::to_owned);
     if name.is_some() || !resource.iter().any(|(key, _)| key == "service.name") {
         resource.retain(|(key, _)| key != "service.name");
         resource.push(("service.name".to_owned(), name.unwrap_or_else(|| "vltava".to_owned())));
