@@ -1,5 +1,10 @@
-//! Runs the healer while this node is the active controller, and hands its decisions to the controller as any
-//! administrator would. It decides on the blocking pool: the controller's thread never waits for a plan.
+//! Runs the healer, which moves replicas by itself when a broker is gone, a disk is full or has
+//! failed, or the load is uneven. Its *journal* is a setting of all brokers that lists the moves
+//! under way.
+//!
+//! The healer works while this node is the active controller, and hands its decisions to the
+//! controller as any administrator would. It decides on the blocking pool: the controller's thread
+//! never waits for a plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +40,10 @@ const REPORT_SLACK_MS: Millis = 10_000;
 const SHOWN_MAX: Duration = Duration::from_secs(60);
 const SHOWN_PAUSE: Duration = Duration::from_millis(20);
 
+/// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
 /// Returns the current settings. In a simulation the level `Suggest` counts as `Off`: nobody reads
 /// the suggestions there, and computing them would alter each seed's run.
 pub(super) fn current_settings(context: &Context) -> Settings {
@@ -61,16 +70,17 @@ pub async fn run(context: Arc<Context>) {
     let mut is_busy = false;
     let shared = context.healer.clone();
     loop {
+        // Come back sooner while moves are under way, or the first status is still missing.
         let interval_ms = current_settings(&context).interval_ms;
-        let lacks_status = || epoch.is_some() && shared.status.lock().is_none();
-        let pause_ms =
-            if is_busy || lacks_status() { interval_ms.min(BUSY_MS) } else { interval_ms };
+        let is_urgent = is_busy || (epoch.is_some() && shared.status.lock().is_none());
+        let pause_ms = if is_urgent { interval_ms.min(BUSY_MS) } else { interval_ms };
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
 
         let settings = current_settings(&context);
         let now = context.clock.monotonic();
         let active = active_epoch(&context);
         let image = context.image.load_full();
+        // Take the recent load reports that come from the brokers' current registrations.
         let oldest = now - 3 * settings.interval_ms - REPORT_SLACK_MS;
         let reports =
             shared.reports_since(oldest, |id| image.cluster.broker(id).map(|broker| broker.epoch));
@@ -88,6 +98,7 @@ pub async fn run(context: Arc<Context>) {
             continue;
         }
 
+        // With nothing to do, save the work of building a view of the whole cluster.
         let is_idle = settings.level == Level::Off || image.cluster.brokers.len() < 2;
         let mut step = if is_idle && journal_of(&image).is_empty() {
             healer.step(&View::default(), &settings, now)
@@ -106,6 +117,7 @@ pub async fn run(context: Arc<Context>) {
             tracing::debug!(?code, "the controller has not accepted the healer's changes");
             healer.interrupted(&step);
             if code == ErrorCode::InvalidConfig {
+                // `write_journal` has been refused. Retrying soon would not help.
                 let reason =
                     "the controller refuses to store the healer's journal, so no move begins";
                 step.status.lines.push(Line::new(
@@ -152,8 +164,9 @@ async fn carry_out(
         if is_unchanged(topic_partition) {
             let partition_index = topic_partition.partition;
             let replicas = replicas.clone();
-            let wanted = ReassignablePartition { partition_index, replicas, ..Default::default() };
-            topics.entry(&topic_partition.topic).or_default().push(wanted);
+            let reassignment =
+                ReassignablePartition { partition_index, replicas, ..Default::default() };
+            topics.entry(&topic_partition.topic).or_default().push(reassignment);
             changed.push(topic_partition);
         } else {
             healer.skipped(topic_partition);
@@ -192,9 +205,8 @@ async fn ask<E: Exchange>(context: &Context, request: E) -> Result<E::Reply, Err
 async fn write_journal(context: &Context, text: &str) -> Result<(), ErrorCode> {
     let change = AlterableConfig {
         name: HEALER_JOURNAL.to_owned(),
-        // 0 sets a value, and 1 deletes it.
-        config_operation: i8::from(text.is_empty()),
-        value: (!text.is_empty()).then(|| text.to_owned()),
+        config_operation: if text.is_empty() { DELETE } else { SET },
+        value: if text.is_empty() { None } else { Some(text.to_owned()) },
         ..Default::default()
     };
     let resource = AlterConfigsResource {

@@ -19,6 +19,7 @@ pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> V
         view.loads.insert(id, Load { total: 4 << 40, used: 1 << 40, ..Load::default() });
     }
 
+    // Place the replicas round-robin on all brokers but the last.
     let old_brokers = (brokers - 1).max(3);
     for number in 0..partitions {
         let replicas: Vec<NodeId> =
@@ -30,6 +31,7 @@ pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> V
             replicas,
             in_sync,
             min_in_sync: 2,
+            // Multiplying by a prime scatters the sizes between 0 and 2,000 MiB.
             bytes: (u64::from(number.unsigned_abs()) * 7919 % 2000) << 20,
             ..Partition::default()
         };

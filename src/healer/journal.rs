@@ -89,15 +89,16 @@ pub(super) struct Journal {
     pub(super) filling: BTreeSet<NodeId>,
 }
 
+/// The broker ids in those entries of the journal `text` that begin with `prefix`.
+fn parse_brokers(text: &str, prefix: &str) -> BTreeSet<NodeId> {
+    text.split(',').filter_map(|entry| entry.trim().strip_prefix(prefix)?.parse().ok()).collect()
+}
+
 impl Journal {
     /// Parses the value of `healer.journal`. Malformed entries are skipped.
     pub(super) fn parse(text: &str) -> Self {
-        let entries = || text.split(',').map(str::trim);
-        let brokers = |prefix: &str| -> BTreeSet<NodeId> {
-            entries().filter_map(|entry| entry.strip_prefix(prefix)?.parse().ok()).collect()
-        };
-        let moves = entries().filter_map(Move::parse).collect();
-        Self { moves, gone: brokers("gone:"), filling: brokers("empty:") }
+        let moves = text.split(',').map(str::trim).filter_map(Move::parse).collect();
+        Self { moves, gone: parse_brokers(text, "gone:"), filling: parse_brokers(text, "empty:") }
     }
 
     /// The journal as the value of `healer.journal`; empty if there is no work.

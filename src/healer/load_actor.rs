@@ -1,5 +1,5 @@
-//! Measures a broker's disks and replicas for the healer, and leaves the report for the next heartbeat.
-//! It opens no log.
+//! Measures a broker's disks and replicas for the healer, which moves replicas off full disks and
+//! busy brokers. Leaves the report for the next heartbeat to the controller. It opens no log.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -53,7 +53,8 @@ pub async fn run(context: Arc<Context>) {
     }
 }
 
-/// Stores a load report for the next heartbeat. Returns the measurements behind it, which the next
+/// Stores a load report for the next heartbeat: the usage of the fullest disk, and each replica's
+/// size and traffic, smoothed over `window_ms`. Returns the measurements behind it, which the next
 /// call needs as `before` to compute rates.
 fn report(
     context: &Context,
@@ -95,6 +96,7 @@ fn report(
             rate_out: readings.rate_out.read(bytes_out, now, window_ms),
             is_on_fullest: fullest.is_some_and(|(index, ..)| index == replica.log_dir()),
         };
+        // Empty and idle replicas are left out, to keep the report small.
         if replica_load.bytes + replica_load.rate_in + replica_load.rate_out > 0 {
             load.replicas.insert(replica.name.clone(), replica_load);
         }
@@ -115,6 +117,7 @@ fn fullest(context: &Context, logs: &LogManager) -> Option<(usize, u64, u64)> {
     let configured = context.config.load().log_dirs();
     let mut volumes = Vec::new();
     for (index, dir) in logs.dirs().iter().enumerate() {
+        // The metadata log may have a directory of its own, which is not among those of `log.dirs`.
         if dir.is_offline()
             || dir.device().is_stuck()
             || configured.iter().all(|path| path != dir.path())
@@ -129,5 +132,7 @@ fn fullest(context: &Context, logs: &LogManager) -> Option<(usize, u64, u64)> {
             bytes(volume.f_blocks.saturating_sub(volume.f_bfree.saturating_sub(volume.f_bavail)));
         volumes.push((index, total, total.saturating_sub(free)));
     }
+
+    // Compare the used shares, in thousandths.
     volumes.into_iter().max_by_key(|(_, total, used)| used / (total / 1000).max(1))
 }

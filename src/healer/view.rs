@@ -1,4 +1,5 @@
-//! The cluster at one moment, as the healer needs it: from an image and the reports of brokers.
+//! The cluster at one moment, as the healer needs it to decide on replica moves: from a metadata
+//! image and the load reports of brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use crate::load::Load;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::healer_journal::journal_of;
+use vltava_metadata::topics::PartitionRegistration;
 use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
@@ -31,6 +33,19 @@ pub struct View {
     /// The latest report of each broker that has sent one.
     pub(super) loads: BTreeMap<NodeId, Load>,
     pub(super) journal: Journal,
+}
+
+/// The replicas of `partition` that the metadata has in a log directory that does not work.
+fn offline_replicas(image: &Image, partition: &PartitionRegistration) -> Vec<NodeId> {
+    partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|id| {
+            let location = image.cluster.broker(*id).zip(partition.directory(*id));
+            location.is_some_and(|(broker, dir)| !broker.has_online_dir(dir))
+        })
+        .collect()
 }
 
 impl View {
@@ -81,18 +96,19 @@ impl View {
                     );
                 }
 
-                let is_offline = |id: &NodeId| {
-                    let location = image.cluster.broker(*id).zip(state.directory(*id));
-                    location.is_some_and(|(broker, dir)| !broker.has_online_dir(dir))
-                };
-                let replicas = || state.replicas.iter().copied();
                 let partition = Partition {
-                    replicas: replicas().filter(|id| !removing.contains(id)).collect(),
+                    replicas: state
+                        .replicas
+                        .iter()
+                        .copied()
+                        .filter(|id| !removing.contains(id))
+                        .collect(),
                     in_sync: state.isr.clone(),
-                    offline: replicas().filter(is_offline).collect(),
+                    offline: offline_replicas(image, state),
                     leader: state.leader(),
                     epoch: state.leader_epoch,
                     min_in_sync,
+                    // The size comes later, from the load reports.
                     bytes: 0,
                 };
                 partitions.push((topic_partition, partition));

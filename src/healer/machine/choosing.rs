@@ -1,4 +1,6 @@
-//! Chooses the next moves on the planner's model of the placement, for one trigger after the other.
+//! Chooses the healer's next replica moves: away from lost brokers and full disks, to brokers with
+//! too few replicas, and away from busy brokers. It works on the planner's model of the placement,
+//! which names each partition by an index, and is updated with each choice.
 //!
 //! A partition has one move at a time, within the rules of `planner::racks`. It goes back to a broker that it has left
 //! only if it lacks a replica and no other broker can take one.
@@ -55,7 +57,7 @@ pub(super) struct Chooser<'a> {
     /// The partitions, by their indexes in the planner's placement.
     partitions: Vec<(&'a TopicPartition, &'a Partition)>,
     /// The brokers that may receive replicas.
-    open: BTreeSet<NodeId>,
+    targets: BTreeSet<NodeId>,
     /// The indexes of the partitions for which a move was chosen in this run.
     taken: BTreeSet<usize>,
     /// The summed produce rate of the replicas that are moving to each broker.
@@ -67,7 +69,8 @@ pub(super) struct Chooser<'a> {
 }
 
 impl<'a> Chooser<'a> {
-    /// A chooser of at most `limit` moves.
+    /// Prepares to choose at most `limit` moves. Replicas may go to the brokers that are up, not
+    /// cordoned, and have room on their disks.
     pub(super) fn new(
         view: &'a View,
         settings: &'a Settings,
@@ -76,7 +79,7 @@ impl<'a> Chooser<'a> {
         limit: usize,
     ) -> Self {
         let layout = &view.layout;
-        let open: BTreeSet<NodeId> = layout
+        let targets: BTreeSet<NodeId> = layout
             .brokers
             .keys()
             .copied()
@@ -97,9 +100,9 @@ impl<'a> Chooser<'a> {
             settings,
             memory,
             disks,
-            placement: Placement::new(layout, open.clone()),
+            placement: Placement::new(layout, targets.clone()),
             partitions: layout.partitions.iter().collect(),
-            open,
+            targets,
             taken: BTreeSet::new(),
             inflow,
             limit,
@@ -174,6 +177,7 @@ impl<'a> Chooser<'a> {
     /// Replaces the replicas of brokers that are gone, and those in the failed log directories of `failed`. The
     /// partitions nearest to `min.insync.replicas` come first.
     pub(super) fn replace_lost(&mut self, gone: &BTreeSet<NodeId>, failed: &BTreeSet<NodeId>) {
+        // Each entry is a partition's index, the broker that has lost its replica, and how.
         let mut lost: Vec<(usize, NodeId, Cause)> = Vec::new();
         for id in gone {
             lost.extend(
@@ -182,7 +186,8 @@ impl<'a> Chooser<'a> {
         }
         for id in failed {
             for index in self.placement.indices(*id) {
-                if self.partitions[index].1.offline.contains(id) {
+                let (_, partition) = self.partitions[index];
+                if partition.offline.contains(id) {
                     lost.push((index, *id, Cause::Failed));
                 }
             }
@@ -191,7 +196,8 @@ impl<'a> Chooser<'a> {
         lost.sort_by_key(|(index, from, _)| {
             let (_, partition) = self.partitions[*index];
             let spare = partition.in_sync.len() as i64 - partition.min_in_sync as i64;
-            // No other replica can move while a partition names a broker that is not registered.
+            // Among equals, small partitions come first. And a replica on an unregistered broker
+            // comes before the partition's others, which cannot move while it names such a broker.
             (spare, partition.bytes, self.is_registered(*from))
         });
 
@@ -204,7 +210,8 @@ impl<'a> Chooser<'a> {
                 // The move is postponed until the target broker has completed other moves.
                 Ok(_) => {}
                 Err(why) => {
-                    let topic_partition = self.partitions[index].0;
+                    // No move is made: this one only supplies the words for the problem.
+                    let (topic_partition, _) = self.partitions[index];
                     let problem =
                         Move { cause, topic_partition: topic_partition.clone(), from, to: from }
                             .reason();
@@ -251,7 +258,8 @@ impl<'a> Chooser<'a> {
         Ok(to)
     }
 
-    /// Moves replicas off a broker's fullest disk, largest first. Returns whether to continue in the next run.
+    /// Chooses moves of replicas off the fullest disk of the broker `from`, largest first, until
+    /// enough will be free. Returns whether the next run must look at this broker again.
     pub(super) fn relieve(&mut self, from: NodeId) -> bool {
         let Some(load) = self.view.loads.get(&from) else { return false };
         let mut indices = self.placement.indices(from);
@@ -277,12 +285,14 @@ impl<'a> Chooser<'a> {
             let fits = |to| self.admits(index, to) && self.placement.may_move(index, from, to);
             if let Some(to) = self.placement.destination(index, from, fits) {
                 if !self.catches_up(index, to) {
+                    // The target is busy with other moves, so wait for those.
                     return true;
                 }
                 self.take(Cause::Disk, index, from, to);
             }
         }
 
+        // No further replica can move. Report that if it is not enough.
         if self.disks.stays_full(from) && !self.is_at_limit() {
             let reason =
                 format!("a disk of broker {from} is too full, and no replica can be moved off it");
@@ -295,18 +305,20 @@ impl<'a> Chooser<'a> {
     /// Moves replicas to `to` from the brokers that have the most, until it has its share. Returns
     /// whether to continue in the next run: a move was chosen, or the limit of moves is reached.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
-        let total: usize = self.open.iter().map(|id| self.placement.held(*id)).sum();
-        let share = total / self.open.len().max(1);
+        let total: usize = self.targets.iter().map(|id| self.placement.held(*id)).sum();
+        let share = total / self.targets.len().max(1);
         let before = self.choices.len();
 
         // A broker that has nothing to give is not searched again.
-        let mut givers = self.open.clone();
-        while self.open.contains(&to) && self.placement.held(to) < share && !self.is_at_limit() {
+        let mut givers = self.targets.clone();
+        while self.targets.contains(&to) && self.placement.held(to) < share && !self.is_at_limit() {
             let Some((index, from)) = self.find_replica_to_give(to, &mut givers) else { break };
             self.take(Cause::Empty, index, from, to);
         }
 
         let goes_on = self.is_at_limit() || self.choices.len() > before;
+
+        // If the broker stays below its share, tell the operator why.
         let brokers = &self.view.layout.brokers;
         let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
             && brokers.values().any(|broker| broker.rack.is_some());
@@ -338,7 +350,8 @@ impl<'a> Chooser<'a> {
 
         for (_, from) in sources {
             let fits = |index: usize| {
-                let past = self.memory.past_moves(self.partitions[index].0);
+                let (topic_partition, _) = self.partitions[index];
+                let past = self.memory.past_moves(topic_partition);
                 let has_just_come = past.iter().any(|past| past.reached == Some(from));
                 !has_just_come
                     && self.is_healthy(index)
@@ -361,7 +374,7 @@ impl<'a> Chooser<'a> {
                 && self.is_healthy(index)
                 && self.disks.has_room(to, partition.bytes)
         };
-        self.open.iter().any(|from| {
+        self.targets.iter().any(|from| {
             self.placement.held(*from) >= self.placement.held(to) + 2
                 && self.placement.choose(*from, to, has_moved).is_some()
         })
@@ -385,7 +398,7 @@ impl<'a> Chooser<'a> {
     /// Returns the move that relieves `from` the most. Moving a leadership is preferred to moving a
     /// replica, because it copies no data. Partitions that have moved lately stay where they are.
     fn best_traffic_move(&self, traffic: &Traffic<'_>, from: NodeId) -> Option<TrafficMove> {
-        let mut quiet: Vec<NodeId> = self.open.iter().copied().collect();
+        let mut quiet: Vec<NodeId> = self.targets.iter().copied().collect();
         quiet.sort_by_key(|id| traffic.brokers.get(id).copied());
         quiet.truncate(QUIET_MAX);
 
@@ -393,6 +406,7 @@ impl<'a> Chooser<'a> {
         for index in self.placement.indices(from) {
             let (topic_partition, partition) = self.partitions[index];
             let count = partition.replicas.len();
+            // The preferred leader counts as the leader, since it will be elected.
             let leads = partition.replicas.first() == Some(&from);
             let rate = traffic.replica_rate(topic_partition, count, leads);
             if rate == 0
@@ -402,9 +416,12 @@ impl<'a> Chooser<'a> {
                 continue;
             }
 
-            // A handover moves only the traffic that a leader has beyond a follower's.
-            let leader_rate = rate - traffic.replica_rate(topic_partition, count, false);
-            for &to in partition.replicas.iter().filter(|id| **id != from && self.open.contains(id))
+            // A handover gives the leadership to another replica. It moves only the traffic that a
+            // leader has beyond a follower's.
+            let as_leader = false;
+            let leader_rate = rate - traffic.replica_rate(topic_partition, count, as_leader);
+            for &to in
+                partition.replicas.iter().filter(|id| **id != from && self.targets.contains(id))
             {
                 if let Some(gain) = traffic.gain(from, to, leader_rate) {
                     candidates.push(TrafficMove {
@@ -417,6 +434,7 @@ impl<'a> Chooser<'a> {
                 }
             }
 
+            // Otherwise the whole replica can move to one of the quietest brokers.
             for &to in &quiet {
                 if let Some(gain) = traffic.gain(from, to, rate)
                     && self.admits(index, to)

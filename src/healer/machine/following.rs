@@ -1,4 +1,5 @@
-//! Follows the moves of the journal to their end, and cancels those that cannot end.
+//! Follows the healer's replica moves to their end, and cancels those that cannot end. The moves
+//! under way are listed in its *journal*, a setting of all brokers that outlives a controller.
 
 use super::disks::Disks;
 use super::memory::Past;
@@ -7,7 +8,7 @@ use crate::journal::{Cause, Move};
 use crate::view::View;
 use vltava_planner::racks::{Racks, Shift};
 use vltava_protocol::healer::{Kind, Line};
-use vltava_protocol::types::{Millis, NodeId};
+use vltava_protocol::types::Millis;
 
 /// A move that has made no progress for this long is reported, or cancelled if it is only for balance.
 const STALLED_MS: Millis = 900_000;
@@ -29,8 +30,12 @@ impl Progress {
 /// Whether completing a move keeps its partition as safe as it is now. Racks and the ISR may have changed.
 fn is_safe(view: &View, planned: &Move) -> bool {
     let Some(partition) = view.layout.partitions.get(&planned.topic_partition) else { return true };
-    let former = |id: &NodeId| if *id == planned.to { planned.from } else { *id };
-    let replicas: Vec<_> = partition.replicas.iter().map(former).collect();
+    // The view has the replicas as they will be after the move. Go back to those before it.
+    let replicas: Vec<_> = partition
+        .replicas
+        .iter()
+        .map(|&id| if id == planned.to { planned.from } else { id })
+        .collect();
     let lagging: Vec<_> =
         replicas.iter().copied().filter(|id| !partition.in_sync.contains(id)).collect();
     let shift =
@@ -62,17 +67,21 @@ impl Healer {
 
     /// Reports the progress of a running move, and cancels it if it can no longer end well.
     fn watch(&mut self, view: &View, disks: &Disks, planned: &Move, step: &mut Step) {
+        // The move makes progress as long as the new replica's lag reaches new lows.
         let now = self.now;
         let lacking = view.lacking(&planned.topic_partition, planned.to);
         let partition = view.layout.partitions.get(&planned.topic_partition);
         let progress =
             self.progress.entry(planned.topic_partition.clone()).or_insert(Progress::new(now));
         // Before the first load report the lag reads as 0.
-        if lacking > 0 && lacking < progress.least.0 {
+        let (least_lacking, _) = progress.least;
+        if lacking > 0 && lacking < least_lacking {
             progress.least = (lacking, now);
         }
-        let is_stalled = now - progress.least.1 > STALLED_MS;
+        let (_, last_progress_at) = progress.least;
+        let is_stalled = now - last_progress_at > STALLED_MS;
 
+        // What is wrong with the target broker, as the end of a sentence about it.
         let obstacle = if self.gone.contains(&planned.to) {
             Some("is gone")
         } else if disks.is_full(planned.to) {
@@ -97,10 +106,13 @@ impl Healer {
         let detail = format!("{}, {} MB to copy", planned.text(), lacking / 1_000_000);
         step.status.lines.push(Line::new(Kind::Moves, planned.reason(), detail));
 
-        // The cancellation is sent in each run until it shows, but counted and logged only once.
         let Some(obstacle) = obstacle else { return };
+        // A reassignment without replicas cancels the move. It is sent in each run until that
+        // shows, but counted and logged only once.
         step.reassign.push((planned.topic_partition.clone(), None));
-        if !std::mem::replace(&mut progress.is_cancelled, true) {
+        if !progress.is_cancelled {
+            progress.is_cancelled = true;
+            // `memory` keeps the partition from being sent to that broker again soon.
             self.cancelled += 1;
             self.memory
                 .add(&planned.topic_partition, Past { at: now, left: planned.to, reached: None });
@@ -126,12 +138,16 @@ impl Healer {
             if last_move.is_none_or(|past| past.reached != Some(planned.to)) {
                 self.finish(planned, "moved");
             }
+
+            // The new replica is the preferred leader, so let it lead.
             if partition.replicas.first() == Some(&planned.to)
                 && partition.leader != Some(planned.to)
             {
                 step.elect.push(planned.topic_partition.clone());
             }
         } else if progress.is_some_and(|progress| !progress.is_cancelled) {
+            // The healer has not cancelled it, so somebody else has. Leave the partition alone a
+            // while.
             self.memory.rest(&planned.topic_partition, self.now);
             self.note(
                 "another client has changed or cancelled the move".to_owned(),

@@ -1,5 +1,10 @@
-//! The healer's decisions. Each step looks at the whole cluster: it follows the moves that are under way
-//! (`following`), finds the reasons to wait, and chooses further moves (`choosing`). Pure.
+//! The decisions of the healer, which moves replicas by itself when a broker is gone, a disk is
+//! full or has failed, a broker has too few replicas, or the load is uneven. Its *journal* is a
+//! setting of all brokers that lists the moves under way, so that the next controller can go on
+//! with them.
+//!
+//! Each step looks at the whole cluster: it follows the moves that are under way (`following`),
+//! finds the reasons to wait, and chooses further moves (`choosing`). Pure.
 
 mod choosing;
 mod disks;
@@ -102,14 +107,17 @@ impl Healer {
             if is_enabled { self.reasons_to_wait(view, settings, &moves) } else { Vec::new() };
         if is_enabled && waits.is_empty() {
             for choice in self.choose(view, settings, disks, &moves, &mut step.status.lines) {
+                // At the level `Suggest`, this only adds a line to the status.
                 moves.extend(self.begin(choice, settings.level, &mut step));
             }
         } else {
+            // Traffic must be uneven for a whole window again, once moves are possible.
             self.uneven_since = None;
         }
         step.status.lines.extend(waits);
         step.is_busy = !moves.is_empty() || !step.reassign.is_empty();
 
+        // The journal is written only if it has changed.
         let mut journal = Journal { moves, ..Journal::default() };
         if settings.level == Level::On {
             journal.gone = self.gone.clone();
@@ -151,11 +159,13 @@ impl Healer {
         let now = self.now;
         let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
         let leaving = view.moving.values().flat_map(|moving| &moving.removing);
-        let holders: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
+        let brokers_with_replicas: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
+
+        // A broker that is down keeps the time at which it was first seen so.
         if let Some(id) = self.down_since.keys().find(|id| layout.serves(**id)) {
             self.returned = Some((*id, now));
         }
-        self.down_since = holders
+        self.down_since = brokers_with_replicas
             .iter()
             .filter(|id| !layout.serves(**id))
             .map(|id| (*id, self.down_since.get(id).copied().unwrap_or(now)))
@@ -171,6 +181,7 @@ impl Healer {
             .map(|(id, _)| *id)
             .collect();
 
+        // A broker that is up, but has offline replicas, has a failed log directory.
         self.failed_since = layout
             .partitions
             .values()
@@ -180,7 +191,8 @@ impl Healer {
             .collect_map();
 
         // Read `filling` from the journal only on the first run: later it would re-add a broker that has enough.
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !self.has_begun {
+            self.has_begun = true;
             self.filling.extend(&view.journal.filling);
         }
         self.filling.extend(self.shares.far_below(layout));
@@ -221,10 +233,10 @@ impl Healer {
             lines.push(Line::new(Kind::Waits, reason, "another broker may restart next"));
         }
 
-        let foreign = view.moving.keys().filter(|topic_partition| {
+        let others_moves = view.moving.keys().filter(|topic_partition| {
             running.iter().all(|ours| ours.topic_partition != **topic_partition)
         });
-        for topic_partition in foreign.take(LISTED_MAX) {
+        for topic_partition in others_moves.take(LISTED_MAX) {
             lines.push(Line::new(
                 Kind::Waits,
                 "another reassignment is in progress",
@@ -301,6 +313,8 @@ impl Healer {
             return Vec::new();
         }
 
+        // `relieve` and `fill` choose moves, and return whether the broker needs more in the next
+        // run.
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
         chooser.replace_lost(&self.gone, &failed);
         self.relieving.retain(|id| chooser.relieve(*id));
@@ -353,6 +367,7 @@ impl Healer {
     /// them, and hands the counters and the log messages to `step`.
     fn complete_status(&mut self, level: Level, step: &mut Step) {
         let lines = &mut step.status.lines;
+        // The first of these kinds that has a line names the overall state.
         let states = [
             (Kind::Moves, "moves replicas"),
             (Kind::Stuck, "cannot repair everything"),

@@ -1,4 +1,5 @@
-//! Finds the brokers that have far fewer replicas than their share.
+//! Finds the brokers that have far fewer replicas than their share, such as new ones, so that the
+//! healer can move replicas to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,11 @@ pub(super) struct Shares {
     emptied: BTreeSet<NodeId>,
 }
 
+/// The number of replicas that the broker `id` has in `counts`.
+fn count(counts: &BTreeMap<NodeId, usize>, id: &NodeId) -> usize {
+    counts.get(id).copied().unwrap_or(0)
+}
+
 impl Shares {
     /// Returns the brokers that accept replicas and have less than half the average replica count,
     /// except those that were emptied on purpose. Remembers the counts for the next call.
@@ -26,11 +32,10 @@ impl Shares {
         }
         let total: usize = held.values().sum();
         let share = total / layout.brokers.len().max(1);
+        // The replicas that have left the cluster since the last call, as with deleted topics.
         let deleted = self.held.values().sum::<usize>().saturating_sub(total);
         let before = std::mem::replace(&mut self.held, held);
 
-        let count =
-            |held: &BTreeMap<NodeId, usize>, id: &NodeId| held.get(id).copied().unwrap_or(0);
         let mut low: Vec<_> = layout
             .brokers
             .keys()
@@ -39,10 +44,15 @@ impl Shares {
             .filter(|id| count(&self.held, id) * 2 < share.max(1))
             .collect();
 
-        // A broker that has lost more replicas than deletions can explain was emptied on purpose.
-        let has_given = |id: &&NodeId| count(&before, id) > count(&self.held, id) + deleted;
+        // A broker that has lost more replicas than deletions can explain was emptied on purpose,
+        // unless it was down and its replicas were replaced.
         self.emptied.retain(|id| low.contains(id));
-        self.emptied.extend(low.iter().filter(has_given).filter(|id| !self.down.contains(id)));
+        for id in &low {
+            let has_given_away = count(&before, id) > count(&self.held, id) + deleted;
+            if has_given_away && !self.down.contains(id) {
+                self.emptied.insert(*id);
+            }
+        }
         self.down = self.held.keys().copied().filter(|id| !layout.serves(*id)).collect();
 
         // With very few replicas a broker is empty by chance.

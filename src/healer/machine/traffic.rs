@@ -1,5 +1,5 @@
-//! The traffic of brokers, computed from that of partitions. The preferred leader counts as the leader, since it will
-//! be elected.
+//! The traffic of brokers, by which the healer evens out their load. It is computed from the
+//! traffic of partitions. The preferred leader counts as the leader, since it will be elected.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,9 @@ impl<'a> Traffic<'a> {
             let Some(partition) = layout.partitions.get(*topic_partition) else { continue };
             for (position, id) in partition.replicas.iter().enumerate() {
                 if let Some(sum) = brokers.get_mut(id) {
-                    *sum += weight(rate_in, rate_out, partition.replicas.len(), position == 0);
+                    let is_preferred_leader = position == 0;
+                    *sum +=
+                        weight(rate_in, rate_out, partition.replicas.len(), is_preferred_leader);
                 }
             }
         }
