@@ -99,7 +99,7 @@ impl Comparer {
 
         // If the log was truncated meanwhile, that looks like damage or like different records.
         if device.unless_stuck(replica.with_log(|log| log.truncations())).await?? != truncations {
-            return Ok(Answer::Unknown("its log was cut meanwhile".into()));
+            return Ok(Answer::Unknown("its log was truncated during the comparison".into()));
         }
         if let Answer::Damaged(offset) = answer
             && replica.can_be_repaired()

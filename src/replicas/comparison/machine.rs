@@ -150,7 +150,7 @@ fn blame(
 pub(super) fn unknown(node: NodeId, answer: &Answer) -> String {
     match answer {
         Answer::Unknown(why) => format!("broker {node} cannot compare, because {why}"),
-        _ => format!("broker {node} has answered another question"),
+        _ => format!("broker {node} has sent an answer that does not fit the request"),
     }
 }
 

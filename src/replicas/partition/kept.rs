@@ -176,9 +176,11 @@ impl Review {
         for (kept, share) in bounds.exceeded(&removable) {
             let folder = kept.path.display();
             match share {
-                Share::All => {
-                    self.remove(kept, "their time has passed, or the disk needs the room")
-                }
+                Share::All => self.remove(
+                    kept,
+                    "they are older than the time for which they are kept, or the disk \
+                         needs the room",
+                ),
                 Share::Oldest(bytes) => match self.spec.logs.give_up_oldest(kept, bytes) {
                     Ok(()) => {
                         tracing::info!(%folder, bytes, "removed deleted records for good: the disk needs the room")

@@ -195,7 +195,8 @@ fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(),
         Err(error) if log.is_failed() => return Err(error),
         // The log must open all the same: on a full disk it could otherwise free no space.
         Err(error) => {
-            tracing::warn!(partition = %replica.name, %error, gap, "the log keeps its gap")
+            tracing::warn!(partition = %replica.name, %error, gap, "cannot truncate the log where a crash has left a gap: the records at that \
+                 offset stay missing on this replica")
         }
         Ok(_) => {}
     }

@@ -417,7 +417,10 @@ fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> R
             if position(log).end > before.end {
                 Ok(())
             } else {
-                Err(without_effect("its offset range changes nothing"))
+                Err(without_effect(
+                    "the fetch offset was refused as out of range, but the leader's offsets \
+                     leave nothing to correct",
+                ))
             }
         }
         Task::Truncate(_) | Task::Begin { .. } => {
@@ -544,7 +547,10 @@ fn realign(
     if end >= leader.offset {
         let last = log.view().latest_epoch().filter(|last| last.epoch > leader_epoch);
         let Some(invented) = last else {
-            return Err(without_effect("its offset range changes nothing"));
+            return Err(without_effect(
+                "the fetch offset was refused as out of range, but the leader's offsets leave \
+                 nothing to correct",
+            ));
         };
         return truncate(log, invented.start_offset, history, now);
     }

@@ -104,7 +104,8 @@ impl PartitionActor {
         // `vltava storage recover` marks logs for a comparison with their leader's. A leader needs
         // none, so remove the mark.
         if leads && let Err(error) = log.trust() {
-            tracing::warn!(partition = %self.spec.replica.name, %error, "the log will be compared once more");
+            tracing::warn!(partition = %self.spec.replica.name, %error, "cannot remove the file `abandoned` from the log's directory: as a follower, \
+                 this replica will compare its last batch with its leader's again");
         }
 
         // `vltava undo` restores a deleted topic with its transactions still open, and the first

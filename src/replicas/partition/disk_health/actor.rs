@@ -104,7 +104,8 @@ impl DiskWatch {
         let path = self.spec.logs.dirs()[log_dir].path().display();
         match self.disks[log_dir].health() {
             Health::Hung => {
-                tracing::error!(%path, "the disk is not responding: its replicas step aside where other replicas are in sync")
+                tracing::error!(%path, "the disk is not responding: its replicas give up their leadership wherever \
+                     other replicas are in sync")
             }
             Health::Recovering => tracing::info!(%path, "the disk is responding again"),
             Health::Healthy => {

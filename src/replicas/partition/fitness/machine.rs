@@ -34,7 +34,9 @@ impl Obstacle {
         match self {
             Self::Disk => "the disk does not answer",
             Self::Key => "the master key is missing",
-            Self::Waiting => "a deleted log of the same name is still in the way",
+            Self::Waiting => {
+                "the log of a deleted topic with the same name has not been moved away yet"
+            }
             Self::Writes => "writes keep failing",
             Self::OldKey => "the master key of stored records is missing or wrong",
             Self::Store => "the node has no object store",

@@ -317,7 +317,8 @@ pub(in crate::partition) fn note_loss(
     let kept_from = Some(now + 1);
     let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     if let Err(error) = files::add_folder(&**logs.files(), dir, &mut Vec::new(), note) {
-        tracing::warn!(partition = %replica.name, %error, "a note for undo cannot be kept");
+        tracing::warn!(partition = %replica.name, %error, "cannot record on the disk that this coordinator's earlier notes for `vltava undo` \
+             may be missing");
     }
 }
 

@@ -179,7 +179,8 @@ impl Undo {
                 tracing::info!(%partition, records, can_be_undone = may_return, "deleting the records of a deleted topic");
             }
             if must_stay && let Err(error) = log.note_deletion(whole, now) {
-                tracing::warn!(%partition, %error, "a deleted topic's records cannot be kept");
+                tracing::warn!(%partition, %error, "cannot keep the records of a deleted topic on this replica: `vltava undo` \
+                     cannot restore them from here");
             }
         };
 
@@ -190,7 +191,8 @@ impl Undo {
             replica.with_log(note).await
         };
         if must_stay && let Err(code) = noted {
-            tracing::warn!(partition = %replica.name, %code, "a deleted topic's records cannot be kept");
+            tracing::warn!(partition = %replica.name, %code, "cannot keep the records of a deleted topic on this replica: `vltava undo` \
+                 cannot restore them from here");
         }
     }
 
@@ -332,7 +334,8 @@ impl Undo {
         if needs_records && logs.stray_of(name, id).is_none() && is_missing()? {
             replica.history.lock().lacks_kept = true;
             return Err(Error::Corrupt(format!(
-                "the kept records with which {name} must begin are gone"
+                "{name} belongs to a restored topic, but the records that were kept for it \
+                     are no longer on this broker"
             )));
         }
         Ok(logs.before_restored(log_dir, name)?)
