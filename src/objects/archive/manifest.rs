@@ -156,7 +156,7 @@ fn parse(bytes: &[u8]) -> Result<Value, Error> {
     let base64_bytes =
         bytes.iter().filter(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(byte)).count();
     if bytes.len() - base64_bytes > STRUCTURE_MAX {
-        return Err(damaged("its manifest has too many parts"));
+        return Err(damaged("its manifest has more JSON structure than a valid one can have"));
     }
     let manifest: Value = serde_json::from_slice(bytes)
         .map_err(|error| damaged(format!("its manifest is not valid JSON: {error}")))?;

@@ -235,7 +235,7 @@ impl Settings {
         let layout = Layout::Aiven(keys.text("key.prefix").unwrap_or_default());
         let mut settings = Self::new(read_place(keys)?, layout);
         let chunk_bytes = keys.number("chunk.size", 1..=INT_MAX / 2)?;
-        let why = "is needed: 4194304 is a good value";
+        let why = "is needed: set it to a number of bytes, such as 4194304";
         settings.chunk_bytes =
             chunk_bytes.ok_or_else(|| keys.wrong("chunk.size", why))?.unsigned_abs();
 
@@ -329,7 +329,11 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     }
     match storage_class.as_deref() {
         Some("GLACIER" | "DEEP_ARCHIVE") => {
-            keys.warn(class, "names a storage class whose objects consumers cannot read");
+            keys.warn(
+                class,
+                "names an archive storage class, whose objects consumers cannot read: use one \
+                 such as STANDARD or STANDARD_IA",
+            );
         }
         Some(name) if !name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') => {
             return Err(keys.wrong(class, "must be a name such as STANDARD or STANDARD_IA"));
@@ -403,7 +407,8 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
             Ok(Source::First(Chain::at(origin, address)))
         }
         Some((_, key, _)) => {
-            Err(keys.wrong(key, "excludes the other sources of keys: set only one"))
+            Err(keys
+                .wrong(key, "cannot be combined with another source of access keys: set only one"))
         }
     }
 }

@@ -30,14 +30,15 @@ impl Identity {
             None => Account::read(variables, false)?
                 .setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region"),
         };
-        let region = region
-            .ok_or_else(|| format!("The name {host} does not tell its region: set AWS_REGION."))?;
+        let region = region.ok_or_else(|| {
+            format!("The host name {host} does not contain an AWS region: set AWS_REGION.")
+        })?;
 
         if let Some(credentials) = self.0.get() {
             return Ok((credentials, region));
         }
         let credentials = Credentials::new(&Source::First(Chain::new(origins)), variables, &region)
-            .map_err(|why| format!("A login by IAM takes the credentials for S3. {why}"))?;
+            .map_err(|why| format!("A login by IAM uses the same AWS credentials as S3. {why}"))?;
         Ok((self.0.get_or_init(|| credentials), region))
     }
 

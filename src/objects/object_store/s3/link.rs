@@ -132,7 +132,7 @@ impl Address {
             if address.contains('@') {
                 "the store's address must not have a user or a password".to_owned()
             } else {
-                format!("{address} is not a valid address")
+                format!("{address} is not a valid address: use http(s)://HOST[:PORT]")
             }
         };
         let mut url = Url::parse(&address).ok_or_else(wrong)?;

@@ -83,7 +83,10 @@ impl Identity {
                 if is_allowed {
                     identity.token(origins, &variables, &host).await
                 } else {
-                    Err(format!("{host} is not among the broker's mirror.aws.hosts."))
+                    Err(format!(
+                        "{host} is not among the broker's mirror.aws.hosts: add it there to \
+                         allow a login by IAM."
+                    ))
                 }
             })
         })))
