@@ -87,7 +87,10 @@ impl<'a> Variables<'a> {
                  OTEL_EXPORTER_OTLP_HEADERS"
                     .to_owned()
             } else {
-                format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address")
+                format!(
+                    "OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address: use \
+                     http(s)://HOST[:PORT]"
+                )
             }
         })
     }
