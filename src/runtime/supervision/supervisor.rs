@@ -246,7 +246,7 @@ impl Supervisor {
         };
         slot.overdue = None;
         if slot.state == State::Stopping {
-            tracing::warn!(supervisor = %self.name, child = %slot.spec.name, "child does not stop in time");
+            tracing::warn!(supervisor = %self.name, child = %slot.spec.name, "child has not stopped in time; going on without it");
             self.on_stopped(id, ctx);
         }
     }
