@@ -77,7 +77,7 @@ struct ReceivedEvents {
 }
 
 impl ReceivedEvents {
-    fn of(quorum: &Quorum) -> Self {
+    fn subscribe(quorum: &Quorum) -> Self {
         let events = Self::default();
         quorum.subscribe("one", events.port());
         events
@@ -193,7 +193,7 @@ fn a_single_voter_leads_commits_and_comes_back() {
         files.create_dir(Path::new("/data")).unwrap();
         files.fsync_dir(Path::new("/")).unwrap();
         let (quorum, _top, _) = start(spec(&files));
-        let event_log = ReceivedEvents::of(&quorum);
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| event_log.has("leading 1 next 1")).await;
         let first =
             quorum.propose(1, Some(1), vec![vec![topic("a"), topic("b")], vec![topic("c")]]);
@@ -217,7 +217,7 @@ fn a_single_voter_leads_commits_and_comes_back() {
         // Acknowledged records are durable, whatever a power loss does to unacknowledged ones.
         for (seed, files) in (0..20).map(|seed| (seed, files.after_power_loss(seed))) {
             let (quorum, _top, _) = start(spec(&files));
-            let event_log = ReceivedEvents::of(&quorum);
+            let event_log = ReceivedEvents::subscribe(&quorum);
             until(|| event_log.has("leading 2 next 6")).await;
             assert!(event_log.has("loaded 5 topics 3"), "seed {seed}: {:?}", event_log.lines());
             let image = event_log.image.lock().clone().expect("loaded");
@@ -347,7 +347,7 @@ fn a_failing_disk_restarts_the_quorum_and_refuses_uncommitted_proposals() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (quorum, _top, _) = start(spec(&files));
-        let event_log = ReceivedEvents::of(&quorum);
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| event_log.has("leading 1 next 1")).await;
         files.fail_next(Call::Sync, std::io::ErrorKind::Other);
         let lost = quorum.propose(1, Some(1), vec![vec![topic("a")]]).await;
@@ -403,7 +403,7 @@ fn a_snapshot_replaces_the_log_before_it() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (quorum, top, end) = start(small(&files));
-        let event_log = ReceivedEvents::of(&quorum);
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| event_log.has("leading 1 next 1")).await;
         assert_eq!(quorum.propose(1, None, vec![vec![topic("a"), topic("b")]]).await, Ok(Ok(2)));
         let loaded = stored(&files, 3);
@@ -446,7 +446,7 @@ fn a_snapshot_replaces_the_log_before_it() {
             }
         }
         let (quorum, _top, _) = start(small(&files));
-        let event_log = ReceivedEvents::of(&quorum);
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| event_log.has("leading 2 next 4")).await;
         assert!(event_log.has("loaded 3 topics 2"), "{:?}", event_log.lines());
     });
@@ -459,9 +459,9 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         let far = MemoryFiles::new();
         let (leader, _top, _) = start(small(&files));
         leads(&leader, 1).await;
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let (quorum, top, end) = start(observer(&far, &network));
-        let event_log = ReceivedEvents::of(&quorum);
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| event_log.has("following Some(1)")).await;
         for name in ["a", "b", "c"] {
             assert!(matches!(leader.propose(1, None, vec![vec![topic(name)]]).await, Ok(Ok(_))));
@@ -489,7 +489,7 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         .await;
         assert_eq!(leader.propose(1, None, vec![vec![topic("e")]]).await, Ok(Ok(5)));
         let (quorum, _top, _) = start(observer(&far, &network));
-        let event_log = ReceivedEvents::of(&quorum);
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| quorum.high_watermark() == 6).await;
         until(|| event_log.has("5-5 epoch 1 records 1") || event_log.has("loaded 5 topics 5"))
             .await;
@@ -511,8 +511,8 @@ fn subscribers_begin_with_no_older_state_than_the_leader_has() {
         until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
 
         // The observer's files are lost, and at first it has only the leader's snapshot.
-        let (quorum, _top, _) = start(observer(&far, &Arc::new(Network::of([(9093, &leader)]))));
-        let event_log = ReceivedEvents::of(&quorum);
+        let (quorum, _top, _) = start(observer(&far, &Arc::new(Network::new([(9093, &leader)]))));
+        let event_log = ReceivedEvents::subscribe(&quorum);
         until(|| event_log.image.lock().is_some()).await;
         assert!(event_log.has("loaded 5 topics 0"), "{:?}", event_log.lines());
     });

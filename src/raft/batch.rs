@@ -38,16 +38,17 @@ pub(crate) struct Decoded {
     pub control: Vec<Control>,
 }
 
-fn corrupt(at: Offset, error: &dyn std::fmt::Display) -> Error {
-    Error::Corrupt(format!("metadata log: batch at offset {at}: {error}"))
+fn corrupt(offset: Offset, error: &dyn std::fmt::Display) -> Error {
+    Error::Corrupt(format!("metadata log: batch at offset {offset}: {error}"))
 }
 
-fn decode_one(batch: &Batch<'_>) -> Result<Decoded, Error> {
+/// Decodes the records of one batch. The caller has checked its checksum.
+fn decode_batch(batch: &Batch<'_>) -> Result<Decoded, Error> {
     let header = *batch.header();
-    let at = header.base_offset;
+    let offset = header.base_offset;
     let mut decoded = Decoded {
         batch: CommittedBatch {
-            first: at,
+            first: offset,
             last: header.last_offset(),
             epoch: header.partition_leader_epoch,
             timestamp: header.max_timestamp,
@@ -56,14 +57,15 @@ fn decode_one(batch: &Batch<'_>) -> Result<Decoded, Error> {
         },
         control: Vec::new(),
     };
-    let payload = batch.payload(BATCH_UNPACKED_MAX).map_err(|error| corrupt(at, &error))?;
+
+    let payload = batch.payload(BATCH_UNPACKED_MAX).map_err(|error| corrupt(offset, &error))?;
     for record in payload.records() {
-        let record = record.map_err(|error| corrupt(at, &error))?;
+        let record = record.map_err(|error| corrupt(offset, &error))?;
         if header.is_control() {
             decoded.control.push(Control::decode(record.key, record.value)?);
         } else {
             let value = Bytes::copy_from_slice(record.value.unwrap_or_default());
-            let record = MetadataRecord::decode(value).map_err(|error| corrupt(at, &error))?;
+            let record = MetadataRecord::decode(value).map_err(|error| corrupt(offset, &error))?;
             decoded.batch.records.push(record);
         }
     }
@@ -77,7 +79,7 @@ pub(crate) fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, Error
     split(bytes).map(|batch| {
         let batch = batch.map_err(|error| corrupt(-1, &error))?;
         batch.check_crc().map_err(|error| corrupt(batch.header().base_offset, &error))?;
-        decode_one(&batch)
+        decode_batch(&batch)
     })
 }
 
@@ -85,28 +87,29 @@ pub(crate) fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, Error
 ///
 /// Errors: bytes that are no batch, and as for [`decode`].
 pub(crate) fn control(bytes: &[u8]) -> Result<Vec<(Offset, Control)>, Error> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     for batch in split(bytes) {
         let batch = batch.map_err(|error| corrupt(-1, &error))?;
         if !batch.header().is_control() {
             continue;
         }
         batch.check_crc().map_err(|error| corrupt(batch.header().base_offset, &error))?;
-        let decoded = decode_one(&batch)?;
-        found.extend((decoded.batch.first..).zip(decoded.control));
+        let decoded = decode_batch(&batch)?;
+        records.extend((decoded.batch.first..).zip(decoded.control));
     }
-    Ok(found)
+    Ok(records)
 }
 
 /// The epoch, first and last offset of each whole batch in `bytes`.
 ///
 /// Errors: bytes that are no batch, a wrong checksum.
 pub(crate) fn outline(bytes: &[u8]) -> Result<Vec<(LeaderEpoch, Offset, Offset)>, Error> {
-    let headers = split(bytes).map(|batch| {
-        let batch = batch.map_err(|error| corrupt(-1, &error))?;
-        let header = batch.header();
-        batch.check_crc().map_err(|error| corrupt(header.base_offset, &error))?;
-        Ok((header.partition_leader_epoch, header.base_offset, header.last_offset()))
-    });
-    headers.collect()
+    split(bytes)
+        .map(|batch| {
+            let batch = batch.map_err(|error| corrupt(-1, &error))?;
+            let header = batch.header();
+            batch.check_crc().map_err(|error| corrupt(header.base_offset, &error))?;
+            Ok((header.partition_leader_epoch, header.base_offset, header.last_offset()))
+        })
+        .collect()
 }

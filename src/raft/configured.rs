@@ -23,11 +23,12 @@ fn share_majorities(old: &BTreeSet<NodeId>, new: &BTreeSet<NodeId>) -> bool {
     majority(old) + majority(new) > old.union(new).count()
 }
 
-/// Compares the configured voters with those that the election state was written for, and notes a change. True if the
-/// change is safe.
+/// Compares the configured voters with the voters in the file `quorum-state`, which are from the
+/// last run. If they differ, rewrites the file, and warns if the change could give two leaders.
+/// Returns `false` after such a warning.
 ///
 /// Errors: `Io`; `Corrupt`.
-pub(super) fn follow_change(
+pub(super) fn check_voter_change(
     store: &Store,
     state: ElectionState,
     history: &History,
@@ -35,6 +36,7 @@ pub(super) fn follow_change(
     if history.kraft_version() > 0 {
         return Ok(true);
     }
+
     let path = store.dir().join(quorum_state::FILE);
     let old = match store.files().read(&path) {
         Ok(text) => quorum_state::voter_ids(&text)?,
@@ -45,6 +47,7 @@ pub(super) fn follow_change(
     if old.is_empty() || new.is_empty() || old == new {
         return Ok(true);
     }
+
     let is_safe = share_majorities(&old, &new);
     if !is_safe {
         tracing::warn!(
@@ -65,7 +68,7 @@ mod tests {
     use crate::voters::VoterSet;
     use vltava_log::files::memory::MemoryFiles;
 
-    fn of(ids: &[NodeId]) -> History {
+    fn with_fixed_voters(ids: &[NodeId]) -> History {
         History::default().with_fixed(VoterSet::fixed("C", ids.iter().map(|id| (*id, "host", 1))))
     }
 
@@ -74,9 +77,11 @@ mod tests {
         let spec = spec(&MemoryFiles::new());
         let (store, opened) =
             Store::open(spec.files, &spec.log_dir, spec.cache, spec.store, 0).unwrap();
-        let configure = |ids: &[NodeId]| follow_change(&store, opened.state, &of(ids)).unwrap();
+        let configure = |ids: &[NodeId]| {
+            check_voter_change(&store, opened.state, &with_fixed_voters(ids)).unwrap()
+        };
         assert!(configure(&[1]), "a new controller");
-        store.write_state(opened.state, &of(&[1, 2, 3])).unwrap();
+        store.write_state(opened.state, &with_fixed_voters(&[1, 2, 3])).unwrap();
         for ids in [&[1, 2, 3][..], &[1, 2, 3, 4], &[1, 2, 3, 4, 5], &[1, 2, 4, 5], &[1, 2, 4]] {
             assert!(configure(ids), "{ids:?}");
         }

@@ -1,4 +1,5 @@
-//! The quorum's own records in the log and in snapshots: leaders and voters. Values to bytes and back, nothing else.
+//! Encodes and decodes the quorum's control records, which name leaders and voters in the log and
+//! in snapshots.
 //!
 //! | record | when |
 //! |---|---|
@@ -51,15 +52,15 @@ impl Control {
             ControlType::KraftVoters => {
                 let record =
                     VotersRecord::decode(&mut reader, 0).map_err(|error| corrupt(&error))?;
-                Ok(Self::Voters(voters_of(record)))
+                Ok(Self::Voters(voters_from_record(record)))
             }
             _ => Ok(Self::Other),
         }
     }
 }
 
-/// The voters in a record.
-pub(crate) fn voters_of(record: VotersRecord) -> VoterSet {
+/// Converts a `VotersRecord` into the voter set that it holds.
+pub(crate) fn voters_from_record(record: VotersRecord) -> VoterSet {
     VoterSet::new(record.voters.into_iter().map(|voter| {
         let versions = voter.kraft_version_feature;
         Voter {
@@ -78,7 +79,7 @@ pub(crate) fn voters_of(record: VotersRecord) -> VoterSet {
     }))
 }
 
-/// The record that holds these voters.
+/// Converts a voter set into the `VotersRecord` that stores it.
 pub(crate) fn voters_record(voters: &VoterSet) -> VotersRecord {
     let voters = voters.iter().map(|voter| stored::Voter {
         voter_id: voter.key.id,
@@ -109,7 +110,7 @@ fn encode(message: &impl Message) -> Bytes {
     writer.freeze()
 }
 
-/// The number of control records for a voter set: one more if `kraft.version` changes too.
+/// The number of offsets that a change of the voters takes up: two if `kraft.version` changes too.
 pub const fn voters_len(with_version: bool) -> Offset {
     if with_version { 2 } else { 1 }
 }
@@ -128,9 +129,11 @@ fn control_batch(first: Offset, epoch: LeaderEpoch) -> BatchBuilder {
     BatchBuilder::new().base_offset(first).partition_leader_epoch(epoch).control(true)
 }
 
-/// The batch that changes the voters at offset `first`, and with `version` the level of `kraft.version` too.
+/// Encodes the batch at offset `first` that changes the voters. With a `version`, the batch also
+/// sets the level of `kraft.version`.
 pub(crate) fn voters_batch(
-    (first, epoch): (Offset, LeaderEpoch),
+    first: Offset,
+    epoch: LeaderEpoch,
     version: Option<i16>,
     voters: &VoterSet,
     now: Millis,
@@ -149,7 +152,7 @@ pub struct LeaderChange<'a> {
     pub first: Offset,
     /// The new leader's id.
     pub leader_id: NodeId,
-    /// The voters.
+    /// All voters of the quorum when the epoch begins.
     pub voters: &'a VoterSet,
     /// The voters that elected the new leader.
     pub granting: &'a [NodeId],
@@ -160,13 +163,14 @@ pub struct LeaderChange<'a> {
 impl LeaderChange<'_> {
     /// Encodes the leader change as a batch with the timestamp `now`.
     pub(crate) fn to_batch(self, now: Millis) -> Bytes {
-        let voter = |id| LeaderChangeVoter { voter_id: id, ..Default::default() };
+        let to_entry = |id| LeaderChangeVoter { voter_id: id, ..Default::default() };
         let message = LeaderChangeMessage {
             leader_id: self.leader_id,
-            voters: self.voters.iter().map(|known| voter(known.key.id)).collect(),
-            granting_voters: self.granting.iter().copied().map(voter).collect(),
+            voters: self.voters.iter().map(|voter| to_entry(voter.key.id)).collect(),
+            granting_voters: self.granting.iter().copied().map(to_entry).collect(),
             ..Default::default()
         };
+
         let mut batch = control_batch(self.first, self.epoch);
         batch.append(now, Some(&ControlType::LeaderChange.key()), Some(&encode(&message)));
         if self.bootstrap.is_some() {

@@ -1,5 +1,5 @@
-//! A copy of the metadata log outside a running quorum, for `vltava storage recover`: reads one without changing it,
-//! and writes the snapshot with which its history goes on.
+//! Reads a copy of the metadata log outside a running quorum, without changing it, for
+//! `vltava storage recover`. Also writes the snapshot from which the recovered quorum starts.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::lineage::ledger::{HISTORY, Ledger, Stored};
 use crate::lineage::{Lineage, Span};
 use crate::log_repair::{IntactBatches, segments};
 use crate::machine::history::History;
-use crate::store::{control_of, provenance, replay};
+use crate::store::{control_records, provenance, replay};
 use crate::voters::VoterSet;
 use vltava_log::files::disk::Disk;
 use vltava_log::files::{File, Files};
@@ -31,26 +31,33 @@ pub(crate) fn open(files: &dyn Files, path: &Path) -> io::Result<Arc<dyn File>> 
     })
 }
 
-/// Shows the batches of each segment in `dir`, up to its first damaged one.
+/// Calls `visit` for the batches of each segment in `dir`. A damaged batch ends its segment, and
+/// the scan goes on with the next segment.
 pub(crate) fn scan(
     files: &dyn Files,
     dir: &Path,
-    mut see: impl FnMut(&Batch<'_>),
+    mut visit: impl FnMut(&Batch<'_>),
 ) -> Result<(), Error> {
     for (base, path) in segments(files, dir)? {
-        let mut read = || -> Result<(), Bad> {
-            let file = open(files, &path).map_err(Bad::Io)?;
-            let mut scanner = Scanner::batches(&*file, 0, file.len().map_err(Bad::Io)?, base);
-            while let Some(found) = scanner.next_header()? {
-                let batch = scanner.batch(&found)?;
-                batch.check_crc()?;
-                see(&batch);
-            }
-            Ok(())
-        };
-        if let Err(Bad::Io(error)) = read() {
+        if let Err(Bad::Io(error)) = scan_segment(files, &path, base, &mut visit) {
             return Err(Error::io(path.display())(error));
         }
+    }
+    Ok(())
+}
+
+fn scan_segment(
+    files: &dyn Files,
+    path: &Path,
+    base: Offset,
+    visit: &mut impl FnMut(&Batch<'_>),
+) -> Result<(), Bad> {
+    let file = open(files, path).map_err(Bad::Io)?;
+    let mut scanner = Scanner::batches(&*file, 0, file.len().map_err(Bad::Io)?, base);
+    while let Some(found) = scanner.next_header()? {
+        let batch = scanner.batch(&found)?;
+        batch.check_crc()?;
+        visit(&batch);
     }
     Ok(())
 }
@@ -68,19 +75,20 @@ pub fn abstain(files: &dyn Files, dir: &Path) -> Result<String, Error> {
 pub struct MetadataCopy {
     /// The metadata at the end of the log, which may have been committed even if this node has not heard so.
     pub image: Image,
-    /// The end of the log.
+    /// The log end offset, and the epoch of the last record.
     pub end: SnapshotId,
     /// The voters in the log; none if the settings name them.
     pub voters: Arc<VoterSet>,
-    /// Whether a recovery has written it, and no node has opened it since.
+    /// Whether a recovery has written this copy, and no node has opened it since.
     pub is_unused: bool,
     lineage: Lineage,
 }
 
 impl MetadataCopy {
-    /// Reads the copy in `dir`; none if it has no metadata.
+    /// Rebuilds the metadata from the latest snapshot in `dir` and all records after it. Returns
+    /// `None` if that gives no `metadata.version`, which means that the copy has no metadata.
     ///
-    /// Errors: `Io`; `Corrupt` for any damage that costs more than a torn end.
+    /// Errors: `Io`; `Corrupt` if more is lost than a partly written batch at the end.
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, Error> {
         let latest = snapshot::list(files, dir)?.pop().unwrap_or_default();
         let mut loader = Loader::default();
@@ -89,36 +97,45 @@ impl MetadataCopy {
         if latest.offset > 0 {
             let bytes = snapshot::read(files, dir, latest)?;
             let (image, contents) = snapshot::image(&bytes, latest)?;
-            history.restart_at(latest.offset, &control_of(contents));
+            history.restart_at(latest.offset, &control_records(contents));
             loader = Loader::new(image);
         }
+
         let Ledger { mut lineage, promised, .. } = Ledger::read(files, dir, latest)?;
         let segments = segments(files, dir)?;
         let intact = IntactBatches::read(files, &segments, latest.offset)?;
         for decoded in batch::decode(&intact.contiguous) {
             let batch::Decoded { batch, control } = decoded?;
-            (batch.first..).zip(&control).for_each(|(at, control)| history.add(at, control));
+            for (offset, record) in (batch.first..).zip(&control) {
+                history.add(offset, record);
+            }
             replay(&mut loader, &batch)?;
             loader.take(provenance(&batch));
             end = SnapshotId::of(provenance(&batch));
         }
+
+        // Intact batches after a gap prove that records are lost. So does a committed offset or a
+        // segment that lies beyond the replayed end.
         let last_base = segments.last().map(|(base, _)| *base);
-        if !intact.separated.is_empty() || promised.max(last_base.unwrap_or(0)) > end.offset {
+        let proven_end = promised.max(last_base.unwrap_or(0));
+        if !intact.separated.is_empty() || proven_end > end.offset {
             let why = format!("records are damaged or missing at offset {}", end.offset);
             return Err(Error::Corrupt(why));
         }
+
         let image = loader.image().clone();
         let voters = history.voters().clone();
         if image.features.metadata_version.is_none() {
             return Ok(None);
         }
-        lineage.push(Span::of_snapshot(end));
+
+        lineage.push(Span::for_snapshot(end));
         let is_recovery = lineage.spans.last().is_some_and(|span| span.is_recovery);
         let is_unused = is_recovery && last_base < Some(end.offset);
         Ok(Some(Self { image, end, voters, is_unused, lineage }))
     }
 
-    /// An offset at which the two copies cannot be of one history.
+    /// Returns an offset at which the two copies contradict each other, if there is one.
     pub fn conflict(&self, other: &Self) -> Option<Offset> {
         self.lineage.conflict(&other.lineage)
     }
@@ -135,9 +152,12 @@ impl MetadataCopy {
         self.is_unused && continues && self.conflict(source).is_none()
     }
 
-    /// Makes the log in `dir` go on from this copy with the snapshot `id`, which must lie beyond all that is there. The
-    /// snapshot's name decides: with it a node drops the older log, and without it the lineage. Returns the names of
-    /// the files. Equal snapshots give equal lineages, so that several voters can each be recovered.
+    /// Continues this copy's history in `dir` with the encoded snapshot `bytes`, whose `id` must
+    /// lie beyond all records there. Returns the names of the written files.
+    ///
+    /// The snapshot is written last, and commits the recovery: a node that finds it drops the older
+    /// log, and a node that does not find it drops the new lineage. Equal snapshots give equal
+    /// lineages, so several voters can be recovered separately.
     ///
     /// Errors: `Io`.
     pub fn continue_in(
@@ -148,10 +168,13 @@ impl MetadataCopy {
         bytes: &[u8],
     ) -> Result<[String; 2], Error> {
         let mut lineage = Lineage { committed: id.offset, ..self.lineage.clone() };
-        let unused = lineage.spans.pop_if(|_| self.is_unused);
+
+        // A repeated recovery replaces the span of the previous one, if no node has used that.
+        let unused = if self.is_unused { lineage.spans.pop() } else { None };
         let start = unused.map_or(lineage.end(), |span| span.start);
         let mark = Some(checksum(bytes));
         lineage.push(Span { epoch: id.epoch, start, end: id.offset, mark, is_recovery: true });
+
         Stored { lineage, ..Stored::default() }.write(files, dir)?;
         snapshot::write(files, dir, id, bytes)?;
         Ok([HISTORY.to_owned(), id.file_name()])

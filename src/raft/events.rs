@@ -15,13 +15,13 @@ pub type VersionedRecord = (MetadataRecord, i16);
 /// One committed batch of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommittedBatch {
-    /// The first offset.
+    /// The offset of the batch's first record.
     pub first: Offset,
-    /// The last offset.
+    /// The offset of the batch's last record.
     pub last: Offset,
     /// The epoch of the leader that wrote the batch.
     pub epoch: LeaderEpoch,
-    /// When the batch was written.
+    /// When the batch was written, by the leader's wall clock.
     pub timestamp: Millis,
     /// The batch's size in the log, in bytes.
     pub bytes: usize,

@@ -62,6 +62,7 @@ pub(super) struct Shared {
     pub(super) role: ArcSwap<&'static str>,
     /// Whether this node leads, or the leader answers it.
     hears_leader: AtomicBool,
+    /// See [`Quorum::is_joining`].
     is_joining: AtomicBool,
     /// The listener of other controllers that this node connects to.
     pub(super) listener: OnceLock<String>,
@@ -128,7 +129,7 @@ pub(super) struct Subscribed;
 /// Tells the actor to give up leadership, because the node will stop soon.
 pub(super) struct Resign;
 
-/// The position of a replica's next fetch.
+/// Reports a replica's fetch position, and asks how its log compares with the leader's.
 pub(super) struct Progressed {
     pub(super) query: LogQuery,
     pub(super) answer: oneshot::Sender<Result<Compared, ErrorCode>>,
@@ -266,12 +267,13 @@ impl Quorum {
         **self.0.leader.load()
     }
 
-    /// Whether this node leads, or gets responses from the leader. An isolated node may still name the last leader.
+    /// Whether this node leads, or gets responses from the leader. An isolated node does not,
+    /// though [`Self::leader_and_epoch`] may still name the last leader.
     pub fn hears_leader(&self) -> bool {
         self.0.hears_leader.load(Ordering::Acquire)
     }
 
-    /// Whether this controller has no vote yet, and will get one by itself.
+    /// Whether this controller is not a voter yet, and will ask the leader to make it one.
     pub fn is_joining(&self) -> bool {
         self.0.is_joining.load(Ordering::Acquire)
     }
@@ -291,15 +293,21 @@ impl Quorum {
         self.0.listener.get().map_or("", String::as_str)
     }
 
-    /// Reaches controllers by this listener: the first of `controller.listener.names`. Only the first call counts.
+    /// Sets the listener by which this node reaches controllers: the first of
+    /// `controller.listener.names`. Only the first call has an effect.
     pub fn connect_by(&self, listener: String) {
         // Setting the listener twice is harmless: a restarted actor has the same configuration.
         let _ = self.0.listener.set(listener);
     }
 
-    /// The host and port of the leader's controller listener, if this node knows them, and does not object.
+    /// The host and port of the leader's controller listener. `None` if they are unknown, or if
+    /// this node refuses to follow its controllers (see [`Self::objection`]).
     pub fn leader_address(&self) -> Option<(String, u16)> {
-        let leader_id = self.leader_and_epoch().leader_id.filter(|_| self.objection().is_none())?;
+        let leader_id = self.leader_and_epoch().leader_id?;
+        if self.objection().is_some() {
+            return None;
+        }
+
         if let Some(address) = self.0.addresses.lock().get(&leader_id) {
             return Some(address.clone());
         }
@@ -318,8 +326,9 @@ impl Quorum {
         **self.0.role.load()
     }
 
-    /// Publishes this node's Raft role and its vote: a leader has voted for itself.
-    pub(super) fn note_role(&self, machine: &Machine, now: Millis) {
+    /// Copies the machine's role and vote into the values that are shared with handles, and into
+    /// the metrics.
+    pub(super) fn publish_role(&self, machine: &Machine, now: Millis) {
         let (epoch_start, leading) = match machine.role() {
             Role::Leader(leader) => {
                 let observers = leader.observers(machine.voters(), now).count();
@@ -333,6 +342,7 @@ impl Quorum {
         self.0.hears_leader.store(leading.is_some() || is_heard, Ordering::Release);
         self.0.is_joining.store(machine.is_joining(), Ordering::Release);
         self.metrics().set_leading(leading);
+
         let role = machine.role().name();
         if self.role() != role {
             self.0.role.store(Arc::new(role));
@@ -342,6 +352,8 @@ impl Quorum {
                 _ => {}
             }
         }
+
+        // A leader's election state holds no vote, but it has voted for itself.
         let state = machine.election_state();
         let me = machine.me().id;
         let voted = state.voted.map(|candidate| candidate.id);
@@ -358,9 +370,10 @@ impl Quorum {
         self.0.high_watermark.load(Ordering::Acquire)
     }
 
-    /// The high watermark reported to other nodes. A new leader reports none until a record of its own epoch is
-    /// committed: its earlier value may be lower than theirs, and it cannot change voters yet.
-    fn told_high_watermark(&self) -> Offset {
+    /// The high watermark to report to other nodes. A new leader reports −1 until a record of its
+    /// own epoch is committed: its earlier value may be lower than theirs, and it cannot change
+    /// voters yet.
+    fn reported_high_watermark(&self) -> Offset {
         let committed = self.high_watermark();
         if committed > self.0.epoch_start.load(Ordering::Acquire) { committed } else { -1 }
     }
@@ -407,12 +420,16 @@ impl Quorum {
         let _ = self.0.actor.try_send(Resign);
     }
 
-    /// Offers an image of the committed metadata, to be written as a snapshot. One that is not new is ignored.
+    /// Offers an image of the committed metadata, to be written as a snapshot. An image that is not
+    /// newer than the latest snapshot is ignored.
     pub fn offer_image(&self, image: Arc<Image>) {
         // The message is lost while the actor is down; a later image will be offered.
         let _ = self.0.actor.try_send(OfferImage(image));
     }
 
+    /// Sends the actor the message that `message` builds around a reply channel, and awaits the
+    /// reply. Fails with `BROKER_NOT_AVAILABLE` if the actor is down, overloaded, or gives no
+    /// reply.
     pub(super) async fn ask<M, T>(
         &self,
         message: impl FnOnce(oneshot::Sender<T>) -> M,
@@ -433,32 +450,41 @@ impl Quorum {
         self.ask(Describe).await?
     }
 
-    /// Serves a fetch of the metadata log, and waits for new data if there is none. A voter is sent records as soon as
-    /// they are written, since they are committed only when it has them; an observer when they are committed.
+    /// Serves a fetch of the metadata log. If there are no new records, waits up to
+    /// `query.max_wait_ms` for the log to advance.
+    ///
+    /// A waiting voter is woken as soon as records are written, since they are committed only when
+    /// it has them. An observer is woken when they are committed.
     pub async fn fetch(&self, query: LogQuery) -> LogAnswer {
         let answer = self.fetch_once(query).await;
-        let waits = matches!(&answer.outcome, Ok(FetchOutcome::Records(data)) if data.is_empty());
-        let (true, Some(view)) = (waits && query.max_wait_ms > 0, self.view()) else {
+        let is_empty =
+            matches!(&answer.outcome, Ok(FetchOutcome::Records(data)) if data.is_empty());
+        if !is_empty || query.max_wait_ms <= 0 {
             return answer;
-        };
+        }
+        let Some(view) = self.view() else { return answer };
+
         let time_limit = Duration::from_millis(u64::try_from(query.max_wait_ms).unwrap_or(0));
-        let epoch = self.leader_and_epoch();
+        let leader_before = self.leader_and_epoch();
         let position = query.position.offset;
-        let votes = query.replica.is_some_and(|replica| self.voters().contains(replica));
-        // Records that the fetcher already has may have been committed since its last fetch. If it does not send its
-        // high watermark, assume the one in this response.
+        let is_voter = query.replica.is_some_and(|replica| self.voters().contains(replica));
+
+        // Records that the fetcher already has may have been committed since its last fetch. If it
+        // does not send its high watermark, assume the one in this response.
         let epoch_start = self.0.epoch_start.load(Ordering::Acquire);
-        let known = query.high_watermark.min(answer.high_watermark);
-        let committed = position.min(known).max(epoch_start);
-        let waited = moved_beyond(&view, committed, votes.then_some(position));
-        if tokio::time::timeout(time_limit, waited).await.is_err()
-            && epoch == self.leader_and_epoch()
-        {
-            return LogAnswer { high_watermark: self.told_high_watermark(), ..answer };
+        let known_high_watermark = query.high_watermark.min(answer.high_watermark);
+        let committed = position.min(known_high_watermark).max(epoch_start);
+
+        let progress = wait_for_progress(&view, committed, is_voter.then_some(position));
+        let has_timed_out = tokio::time::timeout(time_limit, progress).await.is_err();
+        if has_timed_out && leader_before == self.leader_and_epoch() {
+            return LogAnswer { high_watermark: self.reported_high_watermark(), ..answer };
         }
         self.fetch_once(query).await
     }
 
+    /// Answers a fetch without waiting: the actor compares the logs, and if they agree, the records
+    /// are read from the view.
     async fn fetch_once(&self, query: LogQuery) -> LogAnswer {
         let compared = self.ask(|answer| Progressed { query, answer }).await;
         let view = self.view();
@@ -475,12 +501,13 @@ impl Quorum {
         LogAnswer {
             outcome,
             leader: self.leader_and_epoch(),
-            high_watermark: self.told_high_watermark(),
+            high_watermark: self.reported_high_watermark(),
             log_start: view.map_or(-1, |view| view.log_start_offset()),
         }
     }
 
-    /// The snapshot that covers damaged records from `position` on, if one does.
+    /// Answers a fetch whose records cannot be read: offers the latest snapshot in their place, if
+    /// it reaches beyond `position`.
     async fn covering_snapshot(&self, position: OffsetAndEpoch) -> Result<FetchOutcome, ErrorCode> {
         let latest = self.ask(LatestSnapshot).await?;
         let later = latest.filter(|latest| latest.offset > position.offset);
@@ -501,21 +528,21 @@ impl Quorum {
     }
 }
 
-/// Reads on this thread only from the page cache, and otherwise on the blocking pool. The quorum's actor has just
-/// answered, so the disk is responsive.
+/// Reads the records for a fetch: on this thread if they are in the page cache, and otherwise on
+/// the blocking pool. The quorum's actor has just answered, so the disk is responsive.
 async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome, ErrorCode> {
     let from = query.position.offset;
     let up_to = view.log_end_offset();
     let range = ReadRange { from, up_to, max_bytes: query.max_bytes, min_one: true };
-    let found = match view.read_cached(range, range.max_bytes) {
-        Some(found) => found,
+    let data = match view.read_cached(range, range.max_bytes) {
+        Some(data) => data,
         None => {
             let view = view.clone();
             let loading = vltava_runtime::blocking::spawn_blocking(move || view.load(range, 0));
-            loading.await.map_err(|_| ErrorCode::UnknownServerError)?.map(|(found, _)| found)
+            loading.await.map_err(|_| ErrorCode::UnknownServerError)?.map(|(data, _)| data)
         }
     };
-    match found {
+    match data {
         Ok(data) => Ok(FetchOutcome::Records(data)),
         Err(Error::Api(error)) => Err(error.code),
         Err(error) => {
@@ -527,7 +554,7 @@ async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome
 
 /// Waits until the high watermark passes `committed`, the log's end passes `end` if that is given, or the partition is
 /// changed in another way.
-async fn moved_beyond(view: &Arc<PartitionView>, committed: Offset, end: Option<Offset>) {
+async fn wait_for_progress(view: &Arc<PartitionView>, committed: Offset, end: Option<Offset>) {
     let mut guards = Vec::new();
     let has_moved =
         || view.high_watermark() > committed || end.is_some_and(|end| view.log_end_offset() > end);
@@ -536,12 +563,17 @@ async fn moved_beyond(view: &Arc<PartitionView>, committed: Offset, end: Option<
         if has_moved() || !guards.is_empty() {
             return Poll::Ready(());
         }
+
         let mut park = |watch, beyond| {
             let wake = Wake::Task(context.waker().clone());
             guards.push(view.waiters().park(watch, beyond, wake));
         };
         park(Watch::HighWatermark, committed);
-        end.into_iter().for_each(|end| park(Watch::LogEnd, end));
+        if let Some(end) = end {
+            park(Watch::LogEnd, end);
+        }
+
+        // The log may have moved between the first check and the parking.
         if has_moved() { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
@@ -569,8 +601,8 @@ mod tests {
         let quorum = Quorum::default();
         let told = |machine: &Machine, committed| {
             quorum.0.high_watermark.store(committed, Ordering::Release);
-            quorum.note_role(machine, 0);
-            quorum.told_high_watermark()
+            quorum.publish_role(machine, 0);
+            quorum.reported_high_watermark()
         };
         assert_eq!(told(&machine, 7), 7);
         machine.step(Event::Tick, 10_000);

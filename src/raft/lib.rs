@@ -16,14 +16,16 @@
 //! 2. [`machine::step`]: events and effects, the whole interface of the machine on one page.
 //! 3. [`machine::role`], [`machine`], `elections`, `transitions` and `following`, and [`machine::leader`];
 //!    [`machine::history`], `changes` and `membership` for voters that come and go.
-//! 4. [`store`]: the files; [`batch`], [`control`] and [`quorum_state`] are their contents. `repair` repairs them
-//!    before they are opened: the log with `log_repair`, the latest snapshot with `snapshot_backup`. `configured`
-//!    compares the configured voters with those of the last run.
+//! 4. [`store`]: the files; [`batch`], [`control`] and [`quorum_state`] are their contents.
+//!    `repair` repairs the files before they are opened: the log with `log_repair`, the latest
+//!    snapshot with `snapshot_backup`. `configured` compares the configured voters with the voters
+//!    of the last run.
 //! 5. [`actor`]: events in, effects out, files and timers in between. `core` is its state while the files are open,
 //!    `writer` writes them, `incoming` answers other nodes, `fetcher` and `messenger` send requests to them over
 //!    [`peers`], `changer` handles changes of the voters.
 //! 6. [`handle`] and [`events`]: the interface for the rest of the process; `subscriber` delivers the events.
-//! 7. `lineage` keeps nodes of different histories apart, and [`copy`] lets a history go on after its quorum is lost.
+//! 7. `lineage` keeps a node from following a quorum whose log has a different history under the
+//!    same cluster id. [`copy`] lets `vltava storage recover` continue a log whose quorum is lost.
 //!
 //! # The roles
 //!
@@ -55,8 +57,8 @@
 //! # What must stay true
 //!
 //! * The epoch and the committed offset never go back; both are asserted after each step.
-//! * One voter changes at a time: a change begins when the one before it is committed, and a record of the leader's own
-//!   epoch is.
+//! * One voter changes at a time. A change begins only after the previous change, and a record of
+//!   the leader's own epoch, are committed.
 //! * A node votes once an epoch, and the vote is on its disk before it is sent.
 //! * Nothing of an earlier epoch is committed before a record of the leader's own is (Raft, section 5.4.2): hence the
 //!   leader's change is the first record of each epoch.

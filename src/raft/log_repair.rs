@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use crate::machine::history::History;
 use crate::machine::shape::OffsetAndEpoch;
-use crate::store::control_of;
+use crate::store::control_records;
 use crate::{batch, copy};
 use vltava_log::files::{Durability, Files, remove_if_there, replace};
 use vltava_log::names;
@@ -45,10 +45,12 @@ impl Expected {
     /// Whether this batch is the expected one. If so, advances to the next.
     fn accepts(&mut self, header: &BatchHeader) -> bool {
         let epoch = header.partition_leader_epoch;
-        let is_led = |last: LeaderEpoch| epoch == last || (epoch > last && header.is_control());
-        let is_expected = header.base_offset == self.offset
-            && header.last_offset_delta >= 0
-            && self.last_epoch.is_none_or(is_led);
+        // Only a control batch, the change of leader, can begin a new epoch.
+        let has_valid_epoch = self
+            .last_epoch
+            .is_none_or(|last| epoch == last || (epoch > last && header.is_control()));
+        let is_expected =
+            header.base_offset == self.offset && header.last_offset_delta >= 0 && has_valid_epoch;
         if is_expected {
             *self = Self { offset: header.next_offset(), last_epoch: Some(epoch) };
         }
@@ -56,7 +58,7 @@ impl Expected {
     }
 }
 
-/// A file of records, and the offset in its name.
+/// A segment's base offset, and the path of its `.log` file.
 type Segment = (Offset, PathBuf);
 
 /// The first damaged position in the log.
@@ -70,34 +72,39 @@ struct Damage {
     position: u64,
 }
 
-/// Repairs the log in `dir`, if it is damaged. Returns the end of the lost committed records, if there are any.
-/// `is_only` says whether this node is the sole voter.
+/// Repairs the log in `dir`, if it is damaged. Returns the end of the lost committed records, if
+/// there are any. `is_sole_voter` tells from the log's voter history whether this node is the only
+/// voter.
 ///
 /// Errors: `Io`; `Corrupt` if the only voter has lost committed records. Then the files are left as they are.
 pub(super) fn repair(
     files: &dyn Files,
     dir: &Path,
-    is_only: impl FnOnce(History) -> bool,
+    is_sole_voter: impl FnOnce(History) -> bool,
 ) -> Result<Option<OffsetAndEpoch>, Error> {
     let segments = segments(files, dir)?;
     let Some(damage) = find_damage(files, &segments)? else { return Ok(None) };
+
     let latest = snapshot::list(files, dir)?.pop();
     let covered = latest.map_or(0, |id| id.offset);
-    let sound = IntactBatches::read(files, &segments, covered)?;
-    let lost = sound.lost();
+    let intact = IntactBatches::read(files, &segments, covered)?;
+    let lost = intact.lost();
     let segment = dir.join(names::file(damage.segment, names::LOG));
     if let Some(lost) = lost
-        && is_only(read_history(files, dir, latest, &sound)?)
+        && is_sole_voter(read_history(files, dir, latest, &intact)?)
     {
-        return Err(refusal(&segments, &segment, &damage, lost.offset));
+        return Err(sole_voter_error(&segments, &segment, &damage, lost.offset));
     }
+
     tracing::warn!(segment = %segment.display(), offset = damage.offset, position = damage.position,
         "the metadata log is damaged at this position");
     if damage.offset < covered {
-        begin_at(files, dir, &segments, covered, &sound.contiguous)?
+        // The snapshot replaces the damaged records, so the batches after it can stay.
+        restart_log_at(files, dir, &segments, covered, &intact.contiguous)?;
     } else {
-        cut(files, dir, &segments, &damage)?
+        truncate_at_damage(files, dir, &segments, &damage)?;
     }
+
     if let Some(OffsetAndEpoch { offset: end, .. }) = lost {
         tracing::warn!(
             end,
@@ -113,22 +120,22 @@ fn read_history(
     files: &dyn Files,
     dir: &Path,
     latest: Option<SnapshotId>,
-    sound: &IntactBatches,
+    intact: &IntactBatches,
 ) -> Result<History, Error> {
     let mut history = History::default();
     if let Some(id) = latest {
         let contents = snapshot::decode(&snapshot::read(files, dir, id)?, |_| Ok(()))?;
-        history.restart_at(id.offset, &control_of(contents));
+        history.restart_at(id.offset, &control_records(contents));
     }
-    for (at, control) in batch::control(&[&*sound.contiguous, &*sound.separated].concat())? {
-        history.add(at, &control);
+    for (offset, control) in batch::control(&[&*intact.contiguous, &*intact.separated].concat())? {
+        history.add(offset, &control);
     }
     Ok(history)
 }
 
 /// The error for a sole voter that has lost the committed records up to `lost`: the operator decides. Later segments
 /// must be deleted with the truncation, or the next start would refuse them.
-fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
+fn sole_voter_error(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
     let later: Vec<String> = segments
         .iter()
         .filter(|(base, _)| *base > damage.segment)
@@ -154,13 +161,16 @@ pub(super) fn segments(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Er
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(Error::io(dir.display())(error)),
     };
-    let of = |name: &str| Some((names::offset(name, names::LOG)?, dir.join(name)));
-    let mut segments: Vec<Segment> = entries.iter().filter_map(|entry| of(&entry.name)).collect();
+    let mut segments: Vec<Segment> = entries
+        .iter()
+        .filter_map(|entry| Some((names::offset(&entry.name, names::LOG)?, dir.join(&entry.name))))
+        .collect();
     segments.sort_unstable();
     Ok(segments)
 }
 
-/// Looks for the first batch that is damaged, or does not come next.
+/// Finds the first batch that is corrupt, or whose offset or epoch does not follow the previous
+/// batch. Returns `None` if the log is intact.
 fn find_damage(files: &dyn Files, segments: &[Segment]) -> Result<Option<Damage>, Error> {
     let mut expected = Expected::at(segments.first().map_or(0, |(base, _)| *base));
     for (base, path) in segments {
@@ -202,40 +212,44 @@ pub(super) struct IntactBatches {
 }
 
 impl IntactBatches {
+    /// Salvages the batches with valid checksums from `segments`, skipping over damage. Leaves out
+    /// the records before `covered`, the end of the latest snapshot.
     pub(super) fn read(
         files: &dyn Files,
         segments: &[Segment],
         covered: Offset,
     ) -> Result<Self, Error> {
-        let mut sound = Self::default();
+        let mut intact = Self::default();
         let mut expected = Expected::at(covered);
         for (base, path) in segments {
-            let mut before = *base;
+            let mut previous_end = *base;
             // A damaged base offset matches neither neighbour. So a batch that does not continue the previous one is
             // held until the next one confirms it.
-            let mut waiting: Option<(BatchHeader, Vec<u8>)> = None;
-            let see = |batch: &Batch<'_>| {
+            let mut unconfirmed: Option<(BatchHeader, Vec<u8>)> = None;
+            let visit = |batch: &Batch<'_>| {
                 let header = *batch.header();
-                let is_placed = header.base_offset == before;
-                before = header.next_offset();
-                if let Some((header, bytes)) = waiting.take()
-                    && is_placed
+                let continues_previous = header.base_offset == previous_end;
+                previous_end = header.next_offset();
+                if let Some((header, bytes)) = unconfirmed.take()
+                    && continues_previous
                 {
-                    sound.add(&header, &bytes, &mut expected);
+                    intact.add(&header, &bytes, &mut expected);
                 }
-                if is_placed {
-                    sound.add(&header, batch.bytes(), &mut expected);
+                if continues_previous {
+                    intact.add(&header, batch.bytes(), &mut expected);
                 } else {
-                    waiting = Some((header, batch.bytes().to_vec()));
+                    unconfirmed = Some((header, batch.bytes().to_vec()));
                 }
             };
-            let read = copy::open(files, path)
-                .and_then(|file| intact_batches(&*file, BATCH_UNPACKED_MAX, see));
-            read.map_err(Error::io(path.display()))?;
+
+            copy::open(files, path)
+                .and_then(|file| intact_batches(&*file, BATCH_UNPACKED_MAX, visit))
+                .map_err(Error::io(path.display()))?;
         }
-        Ok(sound)
+        Ok(intact)
     }
 
+    /// Sorts a batch into `contiguous` or `separated`, unless it ends before the expected offset.
     fn add(&mut self, header: &BatchHeader, bytes: &[u8], expected: &mut Expected) {
         if header.next_offset() <= expected.offset {
             return;
@@ -247,14 +261,15 @@ impl IntactBatches {
         }
     }
 
-    /// The end of the records behind the damage that were committed for certain.
+    /// The end of the records behind the damage that were committed for certain, because they are
+    /// [`SETTLED_MS`] older than the newest record. `None` if there are no such records.
     fn lost(&self) -> Option<OffsetAndEpoch> {
-        let batches = split(&self.separated).filter_map(Result::ok);
-        let headers: Vec<BatchHeader> = batches.map(|batch| *batch.header()).collect();
+        let headers: Vec<BatchHeader> =
+            split(&self.separated).filter_map(Result::ok).map(|batch| *batch.header()).collect();
         let newest = headers.iter().map(|header| header.max_timestamp).max()?;
-        let is_settled =
-            |header: &BatchHeader| header.max_timestamp <= newest.saturating_sub(SETTLED_MS);
-        let last = headers.iter().rposition(is_settled)?;
+        let settled_until = newest.saturating_sub(SETTLED_MS);
+        let last = headers.iter().rposition(|header| header.max_timestamp <= settled_until)?;
+
         // Epochs never decrease, unless a batch's epoch field is damaged.
         let epoch = headers.iter().skip(last).map(|header| header.partition_leader_epoch).min()?;
         Some(OffsetAndEpoch::new(headers.get(last)?.next_offset(), epoch))
@@ -263,7 +278,7 @@ impl IntactBatches {
 
 /// Rewrites the log to begin at `start` with the given batches. After a crash midway, the later segments repeat some of
 /// these batches, and are truncated.
-fn begin_at(
+fn restart_log_at(
     files: &dyn Files,
     dir: &Path,
     segments: &[Segment],
@@ -272,16 +287,26 @@ fn begin_at(
 ) -> Result<(), Error> {
     let path = dir.join(names::file(start, names::LOG));
     replace(files, &path, batches, Durability::All).map_err(Error::io(path.display()))?;
-    let others = segments.iter().filter(|(base, _)| *base != start);
-    others.rev().try_for_each(|(base, _)| remove(files, dir, *base))
+    for (base, _) in segments.iter().rev() {
+        if *base != start {
+            remove_segment(files, dir, *base)?;
+        }
+    }
+    Ok(())
 }
 
 /// Truncates the log at the damage, last segment first, so that a crash midway leaves no gap.
-fn cut(files: &dyn Files, dir: &Path, segments: &[Segment], damage: &Damage) -> Result<(), Error> {
+fn truncate_at_damage(
+    files: &dyn Files,
+    dir: &Path,
+    segments: &[Segment],
+    damage: &Damage,
+) -> Result<(), Error> {
     let first = segments.first().map_or(0, |(base, _)| *base);
     for (base, path) in segments.iter().rev().take_while(|(base, _)| *base >= damage.segment) {
+        // A segment that would become empty is removed too, unless it is the first of the log.
         if *base > damage.segment || (damage.position == 0 && *base > first) {
-            remove(files, dir, *base)?;
+            remove_segment(files, dir, *base)?;
             continue;
         }
         let file = files.open(path).map_err(Error::io(path.display()))?;
@@ -291,7 +316,7 @@ fn cut(files: &dyn Files, dir: &Path, segments: &[Segment], damage: &Damage) -> 
     Ok(())
 }
 
-fn remove(files: &dyn Files, dir: &Path, segment: Offset) -> Result<(), Error> {
+fn remove_segment(files: &dyn Files, dir: &Path, segment: Offset) -> Result<(), Error> {
     names::SEGMENT_SUFFIXES.iter().try_for_each(|suffix| {
         let path = dir.join(names::file(segment, suffix));
         remove_if_there(files, &path).map_err(Error::io(path.display()))

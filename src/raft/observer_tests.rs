@@ -34,7 +34,7 @@ fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
         let far = MemoryFiles::new();
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 1).await;
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let quorum = Quorum::default();
         let ticking = QuorumSpec { clock: thread_clock(), ..observer(&far, &network) };
         let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
@@ -91,7 +91,7 @@ fn an_observer_skips_damage_in_its_leaders_log() {
         let far = MemoryFiles::new();
         let (leader, top, end) = start(spec(&files));
         leads(&leader, 1).await;
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let (quorum, observing, observed) = start(observer(&far, &network));
         until(|| quorum.high_watermark() == 1).await;
         stop(&observing, observed).await;
@@ -112,7 +112,7 @@ fn an_observer_skips_damage_in_its_leaders_log() {
         let bytes = files.read(&log).unwrap();
         let before: usize = split(&bytes).take(10).map(|batch| batch.unwrap().bytes().len()).sum();
         files.flip_bit(&log, before as u64 * 8 - 1).unwrap();
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let (quorum, _observing, _) = start(observer(&far, &network));
         until(|| quorum.high_watermark() == last + 2).await;
     });
@@ -145,7 +145,7 @@ fn an_observer_joins_a_leader_whose_log_was_reset() {
         let (leader, _top, _) = start(keeping());
         leads(&leader, 3).await;
         assert_eq!(leader.view().map(|view| view.log_start_offset()), Some(4));
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let (quorum, _observing, _) = start(observer(&far, &network));
         until(|| quorum.high_watermark() == 5).await;
     });
@@ -159,7 +159,7 @@ fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 1).await;
         write_five(&leader).await;
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let (quorum, observing, observed) = start(observer(&far, &network));
         until(|| quorum.high_watermark() == 6).await;
         quorum.offer_image(image(2, 1, &Image::default()));
@@ -184,7 +184,7 @@ fn an_observer_keeps_a_snapshot_of_records_that_its_leader_has_lost() {
         leads(&leader, 1).await;
         let earlier = files.after_kill();
         write_five(&leader).await;
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let (quorum, observing, observed) = start(observer(&far, &network));
         until(|| quorum.high_watermark() == 6).await;
         quorum.offer_image(image(5, 1, &Image::default()));
@@ -194,7 +194,7 @@ fn an_observer_keeps_a_snapshot_of_records_that_its_leader_has_lost() {
         // The operator has truncated the only controller's log. It now ends before the observer's snapshot does.
         let (leader, _top, _) = start(spec(&earlier));
         leads(&leader, 2).await;
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         for offset in [2, 3] {
             let committed = leader.propose(2, None, vec![vec![no_op()]]).await;
             assert_eq!(committed, Ok(Ok(offset)));
@@ -227,7 +227,7 @@ fn an_observer_refuses_a_damaged_snapshot_and_lives_on() {
         let path = dir.join(SnapshotId { offset: 3, epoch: 1 }.file_name());
         files.flip_bit(&path, 800).unwrap();
 
-        let network = Arc::new(Network::of([(9093, &leader)]));
+        let network = Arc::new(Network::new([(9093, &leader)]));
         let quorum = Quorum::default();
         let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
             .child(QuorumActor::child(observer(&far, &network), &quorum, Default::default()));

@@ -42,17 +42,23 @@ impl Node {
 pub struct Presence(Mutex<BTreeMap<NodeId, Node>>);
 
 impl Presence {
-    /// Notes a request from the node. `connection` is dropped when its connection closes.
+    /// Notes a request from node `id`. `connection` is a token that lives as long as the connection
+    /// on which the request came.
     pub fn heard(&self, id: NodeId, connection: &Arc<()>) {
         let mut nodes = self.0.lock();
         if nodes.len() >= NODES_MAX {
             nodes.retain(|_, node| node.is_connected());
         }
+
         let node = nodes.entry(id).or_default();
-        let known = |known: &Weak<()>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(connection));
-        if node.connections.iter().any(known) {
+        let is_known = node
+            .connections
+            .iter()
+            .any(|known| std::ptr::eq(known.as_ptr(), Arc::as_ptr(connection)));
+        if is_known {
             return;
         }
+
         let was_lost = node.refuses || (!node.connections.is_empty() && !node.is_connected());
         node.returns += u64::from(was_lost);
         node.refuses = false;

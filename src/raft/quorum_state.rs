@@ -30,6 +30,7 @@ pub struct ElectionState {
     pub voted: Option<ReplicaKey>,
 }
 
+/// The fields of the file that are read, in either version.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Stored {
@@ -112,11 +113,13 @@ impl ElectionState {
         })
     }
 
-    /// The file's text, in the version that goes with `kraft_version`; version 0 names the voters too.
+    /// Returns the file's text: in version 0 for fixed voters (`kraft_version` 0), which lists
+    /// `voters`, and otherwise in version 1, which has the directory id of the vote.
     pub(crate) fn to_text(self, kraft_version: i16, voters: &VoterSet) -> String {
         let leader_id = self.leader_id.unwrap_or(NONE);
         let leader_epoch = self.epoch;
         let voted_id = self.voted.map_or(NONE, |voted| voted.id);
+
         let text = if kraft_version == 0 {
             serde_json::to_string(&Version0 {
                 cluster_id: "",

@@ -49,10 +49,10 @@ fn key(id: NodeId) -> ReplicaKey {
 
 impl Voters {
     fn start() -> Self {
-        Self::of("cluster")
+        Self::for_cluster("cluster")
     }
 
-    fn of(cluster_id: &'static str) -> Self {
+    fn for_cluster(cluster_id: &'static str) -> Self {
         let clock = thread_clock();
         let network = Arc::default();
         let mut voters = Self { cluster_id, clock, network, members: BTreeMap::new() };
@@ -214,7 +214,7 @@ fn a_leader_with_a_full_disk_gives_way() {
 #[test]
 fn a_leader_whose_disk_hangs_gives_way() {
     System::new().block_on(async {
-        let voters = Voters::of("hanging");
+        let voters = Voters::for_cluster("hanging");
         let (first, _) = voters.begin().await;
         let names = ["hanging-1", "hanging-2", "hanging-3"];
         let name = names.into_iter().find(|name| name.ends_with(&first.to_string()));

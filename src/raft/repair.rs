@@ -14,19 +14,21 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::METADATA_TOPIC;
 
 impl QuorumActor {
-    /// Repairs the files if they are damaged. Gives the end of the committed records that the log has lost by damage
-    /// since the process began.
+    /// Repairs the snapshot and the log if they are damaged. Returns the end of the committed
+    /// records that the log has lost by damage since the process began; offset 0 if there are none.
     pub(super) fn repair_files(&self) -> Result<OffsetAndEpoch, Error> {
         let spec = &self.spec;
         let dir = spec.log_dir.join(format!("{METADATA_TOPIC}-0"));
         if let Some(backup) = &spec.backup {
             repair_snapshot(&spec.files, &dir, backup)?;
         }
+
         let fixed = spec.fixed_voters.clone().unwrap_or_default();
-        let is_only = |history: History| history.with_fixed(fixed).voters().is_only(spec.me);
-        let found = log_repair::repair(&*spec.files, &dir, is_only)?;
+        let is_sole_voter = |history: History| history.with_fixed(fixed).voters().is_only(spec.me);
+        let newly_lost = log_repair::repair(&*spec.files, &dir, is_sole_voter)?;
+
         let mut lost = self.quorum.0.lost.lock();
-        *lost = (*lost).max(found.unwrap_or_default());
+        *lost = (*lost).max(newly_lost.unwrap_or_default());
         Ok(*lost)
     }
 }

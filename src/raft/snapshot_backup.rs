@@ -1,6 +1,6 @@
-//! The backup of the latest snapshot beside the metadata log: written with each snapshot, written again when it is
-//! missing, old or damaged, and read when the snapshot's own file is damaged. It counts only if it names the very
-//! snapshot that the log has.
+//! The backup of the latest snapshot, kept beside the metadata log. It is written with each
+//! snapshot, and again when it is missing, old or damaged. It is read when the snapshot's own file
+//! is damaged, and used only if it has the id of that snapshot.
 //!
 //! The log below a snapshot is deleted, so without a backup that one file would be a sole controller's only record of
 //! the cluster.
@@ -13,8 +13,8 @@ use vltava_metadata::snapshot::{self, SnapshotId};
 use vltava_metadata::store::SnapshotBackup;
 use vltava_protocol::error::Error;
 
-/// The latest snapshot in `dir`, repaired from the backup if its file is damaged. None if there is only the bootstrap
-/// snapshot.
+/// Checks the latest snapshot in `dir`, and restores it from the backup if its file is damaged.
+/// Returns its id, or `None` if there is only the bootstrap snapshot.
 ///
 /// # Errors
 /// `Io`; `Corrupt` where neither the file nor the backup is whole.
@@ -29,9 +29,10 @@ pub(super) fn repair(
     let Err(error) = read.and_then(|bytes| snapshot::decode(&bytes, |_| Ok(()))) else {
         return Ok(Some(id));
     };
+
     let path = dir.join(id.file_name());
     match backup.load() {
-        Some((copied, bytes)) if copied == id => {
+        Some((backup_id, bytes)) if backup_id == id => {
             tracing::warn!(path = %path.display(), %error, "a damaged snapshot is repaired from its backup");
             snapshot::write(files, dir, id, &bytes)?;
             Ok(Some(id))
@@ -43,7 +44,7 @@ pub(super) fn repair(
     }
 }
 
-/// Backs up the snapshot `id` in `dir`, unless that is done. Blocks on the disk.
+/// Backs up the snapshot `id` in `dir`, unless the backup already has it. Blocks on the disk.
 pub(super) fn refresh(files: &dyn Files, dir: &Path, id: SnapshotId, backup: &SnapshotBackup) {
     if backup.has(id) {
         return;

@@ -1,5 +1,5 @@
-//! A subscriber of the committed log, and its position. A slow one holds up nobody: events that it has not taken are
-//! read from the log again.
+//! Delivers the committed log to one subscriber, and tracks its position. A slow subscriber holds
+//! up nobody: the events that it has not taken are read from the log again.
 //!
 //! ```text
 //! Following ──▶ Loaded(image up to n) ──▶ Committed(n …) ──▶ Committed(…) ──▶ Leading(epoch, next offset)
@@ -29,7 +29,8 @@ pub(super) trait Source {
     fn end(&self) -> Offset;
     /// The leader, and the id of this node.
     fn leader(&self) -> (LeaderAndEpoch, NodeId);
-    /// The id of the voter change that the active controller must write, and whether it must resign.
+    /// The id of the voter change that the active controller must write, if any, and whether that
+    /// controller must resign because it was removed from the voters.
     fn requested(&self) -> (Option<u64>, bool);
     /// The committed state, and how many bytes of the log no snapshot covers.
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error>;
@@ -48,6 +49,7 @@ pub(super) enum DeliveryOutcome {
     Again,
 }
 
+/// The delivery state of one subscriber.
 #[derive(Debug)]
 pub(super) struct Subscriber {
     port: Port<QuorumEvent>,
@@ -59,8 +61,10 @@ pub(super) struct Subscriber {
     queue: VecDeque<Arc<CommittedBatch>>,
     /// The leader that the subscriber last heard of.
     leader: Option<LeaderAndEpoch>,
-    /// The pending voter change and the request to resign, as last delivered to the subscriber.
-    requested: (Option<u64>, bool),
+    /// The id of the voter change for which `VotersDue` was last delivered.
+    delivered_change: Option<u64>,
+    /// Whether `RemovedFromVoters` was delivered.
+    is_removal_delivered: bool,
 }
 
 impl Subscriber {
@@ -72,7 +76,8 @@ impl Subscriber {
             next: None,
             queue: VecDeque::new(),
             leader: None,
-            requested: (None, false),
+            delivered_change: None,
+            is_removal_delivered: false,
         }
     }
 
@@ -80,7 +85,8 @@ impl Subscriber {
     pub(super) fn restart(&mut self) {
         self.next = None;
         self.leader = None;
-        self.requested = (None, false);
+        self.delivered_change = None;
+        self.is_removal_delivered = false;
         self.queue.clear();
     }
 
@@ -89,6 +95,7 @@ impl Subscriber {
         self.next
     }
 
+    /// Returns whether the subscriber has taken `event`. If it is down, its position is reset.
     fn send(&mut self, event: QuorumEvent) -> bool {
         match self.port.try_send(event) {
             Ok(()) => true,
@@ -103,7 +110,10 @@ impl Subscriber {
     /// Delivers all outstanding events, as far as the subscriber's mailbox has room.
     ///
     /// Errors: those of `source`.
-    pub(super) fn tell(&mut self, source: &mut dyn Source) -> Result<DeliveryOutcome, Error> {
+    pub(super) fn deliver_events(
+        &mut self,
+        source: &mut dyn Source,
+    ) -> Result<DeliveryOutcome, Error> {
         let (leader, me) = source.leader();
         if leader.leader_id != Some(me) && self.leader != Some(leader) {
             if !self.send(QuorumEvent::Following(leader.leader_id)) {
@@ -111,7 +121,10 @@ impl Subscriber {
             }
             self.leader = Some(leader);
         }
+
         let Some(high_watermark) = source.high_watermark() else { return Ok(DeliveryOutcome::All) };
+
+        // A subscriber whose next records were deleted starts over from an image.
         if self.next.is_some_and(|next| next < source.start()) {
             self.restart();
         }
@@ -123,6 +136,7 @@ impl Subscriber {
             }
             self.next = Some(next);
         }
+
         while let Some(next) = self.next.filter(|next| *next < high_watermark) {
             if self.queue.front().is_none_or(|batch| batch.first > next) {
                 self.queue = source.read(next)?.into();
@@ -139,38 +153,40 @@ impl Subscriber {
             self.queue.pop_front();
             self.next = Some(next.max(last + 1));
         }
+
         // Send `Leading` only when the whole log is committed: a failed controller may have left uncommitted records,
         // and its successor cannot write before they are committed.
-        if leader.leader_id == Some(me)
-            && self.next == Some(high_watermark)
-            && source.end() == high_watermark
-            && self.leader != Some(leader)
-        {
+        let is_leader = leader.leader_id == Some(me);
+        let has_whole_log = self.next == Some(high_watermark) && source.end() == high_watermark;
+        if is_leader && has_whole_log && self.leader != Some(leader) {
             if !self.send(QuorumEvent::Leading(leader.epoch, high_watermark)) {
                 return Ok(DeliveryOutcome::Again);
             }
             self.leader = Some(leader);
-            self.requested = (None, false);
+            self.delivered_change = None;
+            self.is_removal_delivered = false;
         }
-        if leader.leader_id == Some(me) && self.leader == Some(leader) {
-            return Ok(self.request_delivery(source.requested()));
+
+        if is_leader && self.leader == Some(leader) {
+            let (due_change, is_removed) = source.requested();
+            return Ok(self.deliver_requests(due_change, is_removed));
         }
         Ok(DeliveryOutcome::All)
     }
 
     /// Delivers `VotersDue` and `RemovedFromVoters` to the subscriber, once each.
-    fn request_delivery(&mut self, (due, is_relieved): (Option<u64>, bool)) -> DeliveryOutcome {
-        if due.is_some() && self.requested.0 != due {
+    fn deliver_requests(&mut self, due_change: Option<u64>, is_removed: bool) -> DeliveryOutcome {
+        if due_change.is_some() && self.delivered_change != due_change {
             if !self.send(QuorumEvent::VotersDue) {
                 return DeliveryOutcome::Again;
             }
-            self.requested.0 = due;
+            self.delivered_change = due_change;
         }
-        if is_relieved && !self.requested.1 {
+        if is_removed && !self.is_removal_delivered {
             if !self.send(QuorumEvent::RemovedFromVoters) {
                 return DeliveryOutcome::Again;
             }
-            self.requested.1 = true;
+            self.is_removal_delivered = true;
         }
         DeliveryOutcome::All
     }
@@ -232,7 +248,7 @@ mod tests {
         });
         let mut subscriber = Subscriber::new(port, 0);
         for start in [5, 9] {
-            subscriber.tell(&mut Shortened { start, end: start }).expect("it is told");
+            subscriber.deliver_events(&mut Shortened { start, end: start }).expect("it is told");
         }
         assert_eq!(*loaded.lock(), [4, 8]);
     }
@@ -248,9 +264,9 @@ mod tests {
             Ok(())
         });
         let mut subscriber = Subscriber::new(port, 0);
-        subscriber.tell(&mut Shortened { start: 5, end: 7 }).expect("it is told");
+        subscriber.deliver_events(&mut Shortened { start: 5, end: 7 }).expect("it is told");
         assert!(led.lock().is_empty());
-        subscriber.tell(&mut Shortened { start: 7, end: 7 }).expect("it is told");
+        subscriber.deliver_events(&mut Shortened { start: 7, end: 7 }).expect("it is told");
         assert_eq!(*led.lock(), [7]);
     }
 }

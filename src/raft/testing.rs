@@ -74,7 +74,7 @@ fn code_of(code: Option<ErrorCode>) -> i16 {
 }
 
 impl Network {
-    pub(super) fn of<'a>(quorums: impl IntoIterator<Item = (u16, &'a Quorum)>) -> Self {
+    pub(super) fn new<'a>(quorums: impl IntoIterator<Item = (u16, &'a Quorum)>) -> Self {
         let quorums = quorums.into_iter().map(|(port, quorum)| (port, quorum.clone()));
         Self { quorums: Mutex::new(quorums.collect()), ..Self::default() }
     }
@@ -105,7 +105,8 @@ impl Network {
 
     /// The quorum at `to`, unless either end is cut off. A node's port is 9092 plus its id.
     fn quorum(&self, from: i32, to: &Address) -> Option<Quorum> {
-        let (cut, from) = (self.cut.lock(), u16::try_from(9_092 + from).unwrap_or(0));
+        let cut = self.cut.lock();
+        let from = u16::try_from(9_092 + from).unwrap_or(0);
         if cut.contains(&from) || cut.contains(&to.1) {
             return None;
         }
@@ -116,7 +117,8 @@ impl Network {
 /// The answer to an election's request, in the module of its API.
 macro_rules! elected {
     ($module:ident, $response:ident, $quorum:expr, $answer:expr $(, $field:ident: $value:expr)?) => {{
-        let (leader, ElectionAnswer { code, .. }) = ($quorum.leader_and_epoch(), $answer);
+        let leader = $quorum.leader_and_epoch();
+        let ElectionAnswer { code, .. } = $answer;
         let partition = $module::PartitionDataResponse {
             error_code: code_of(code),
             leader_id: leader.leader_id.unwrap_or(NONE),

@@ -53,10 +53,17 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+impl Endpoint {
+    /// Whether the host is a wildcard or `localhost`, which tell other nodes nothing.
+    fn has_placeholder_host(&self) -> bool {
+        matches!(&*self.host, "" | "0.0.0.0" | "::" | "localhost")
+    }
+}
+
 /// One voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// The replica.
+    /// The voter's node id and directory id.
     pub key: ReplicaKey,
     /// The voter's listeners, the first controller listener first.
     pub endpoints: Vec<Endpoint>,
@@ -67,7 +74,7 @@ pub struct Voter {
 impl Voter {
     /// The voter's endpoint for `listener`; its first endpoint if there is no match, or the name is empty.
     pub fn at(&self, listener: &str) -> Option<&Endpoint> {
-        self.endpoints.iter().find(|at| at.name == listener).or(self.endpoints.first())
+        self.endpoints.iter().find(|endpoint| endpoint.name == listener).or(self.endpoints.first())
     }
 
     /// Whether the voter supports this level of `kraft.version`.
@@ -89,7 +96,7 @@ impl fmt::Display for VoterSet {
 }
 
 impl VoterSet {
-    /// A set of these voters; of two with the same id the later one counts.
+    /// A set of these voters. If two have the same node id, the later voter replaces the earlier.
     pub(crate) fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
         Self(voters.into_iter().map(|voter| (voter.key.id, voter)).collect_map())
     }
@@ -136,22 +143,30 @@ impl VoterSet {
         })
     }
 
-    /// Whether `voter` has other endpoints or versions than the set says. A `guessed` host, or one like `localhost`,
-    /// does not replace a host that an operator has configured.
-    pub(crate) fn is_outdated_by(&self, voter: &Voter, guessed: bool) -> bool {
-        let known = self.0.get(&voter.key.id).filter(|_| self.contains(voter.key));
-        let Some(known) = known.filter(|_| !voter.endpoints.is_empty()) else { return false };
-        let is_given = |at: &Endpoint| !matches!(&*at.host, "" | "0.0.0.0" | "::" | "localhost");
-        let guessed = guessed || !voter.endpoints.iter().all(is_given);
-        // A stored host that equals the voter's guessed host name was not configured by an operator.
-        let is_foreign =
-            |at: &Endpoint| is_given(at) && voter.endpoints.iter().all(|new| new.host != at.host);
-        if guessed && known.endpoints.iter().any(is_foreign) {
+    /// Whether the set's entry for `voter` must be updated, because `voter` has other endpoints or
+    /// versions.
+    ///
+    /// A guessed host, or a placeholder such as `localhost`, does not replace a host that an
+    /// operator has configured.
+    pub(crate) fn is_outdated_by(&self, voter: &Voter, is_host_guessed: bool) -> bool {
+        let Some(stored) = self.0.get(&voter.key.id) else { return false };
+        if !self.contains(voter.key) || voter.endpoints.is_empty() {
             return false;
         }
-        let same_endpoints = known.endpoints.len() == voter.endpoints.len()
-            && known.endpoints.iter().all(|at| voter.endpoints.contains(at));
-        !same_endpoints || known.kraft_versions != voter.kraft_versions
+
+        // A stored host that equals the voter's guessed host name was not configured by an operator.
+        let has_configured_host = stored.endpoints.iter().any(|old| {
+            !old.has_placeholder_host() && voter.endpoints.iter().all(|new| new.host != old.host)
+        });
+        let is_unreliable =
+            is_host_guessed || voter.endpoints.iter().any(Endpoint::has_placeholder_host);
+        if is_unreliable && has_configured_host {
+            return false;
+        }
+
+        let same_endpoints = stored.endpoints.len() == voter.endpoints.len()
+            && stored.endpoints.iter().all(|endpoint| voter.endpoints.contains(endpoint));
+        !same_endpoints || stored.kraft_versions != voter.kraft_versions
     }
 
     /// The set with a further voter; none if the node is in it already.
@@ -163,24 +178,29 @@ impl VoterSet {
     /// The set without this voter; none if it is not in it, or is the only one.
     pub(crate) fn without(&self, key: ReplicaKey) -> Option<Self> {
         let mut voters = self.0.clone();
-        voters.remove(&key.id).filter(|voter| voter.key == key && !voters.is_empty())?;
+        let removed = voters.remove(&key.id)?;
+        if removed.key != key || voters.is_empty() {
+            return None;
+        }
         Some(Self(voters))
     }
 
     /// The set with one voter updated; none if it is not in the set. Voters that are `fixed` by the configuration keep
     /// their addresses, by which the others reach them, but may have another directory after a disk was lost.
     pub(crate) fn updated(&self, voter: Voter, fixed: bool) -> Option<Self> {
+        if !fixed && !self.contains(voter.key) {
+            return None;
+        }
         let mut voters = self.0.clone();
-        let is_voter = fixed || self.contains(voter.key);
-        let known = voters.get_mut(&voter.key.id).filter(|_| is_voter)?;
-        let configured = std::mem::replace(known, voter).endpoints;
+        let entry = voters.get_mut(&voter.key.id)?;
+        let configured = std::mem::replace(entry, voter).endpoints;
         if fixed {
-            known.endpoints = configured;
+            entry.endpoints = configured;
         }
         Some(Self(voters))
     }
 
-    /// The reason why these voters cannot be written to the log at that level of `kraft.version`.
+    /// Checks that these fixed voters can be written to the log at that level of `kraft.version`.
     ///
     /// Errors: `INVALID_UPDATE_VERSION`.
     pub(crate) fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {

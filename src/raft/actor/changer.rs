@@ -41,7 +41,8 @@ pub(crate) struct WriteVoters {
 vltava_runtime::without_reply!(ChangeVoters, WriteVoters);
 
 impl Quorum {
-    /// Changes the voters, and waits until that is committed, unless the change says otherwise.
+    /// Changes the voters, and waits for the commit. An update, and an addition without
+    /// `ack_when_committed`, wait only until the record is written.
     ///
     /// Errors: `NOT_LEADER_OR_FOLLOWER` unless this node leads; `REQUEST_TIMED_OUT` while another change is under way,
     /// or if a majority does not answer; other codes for an invalid voter.
@@ -72,17 +73,17 @@ impl Quorum {
     ///
     /// Errors: `INVALID_UPDATE_VERSION` while this leader does not know the directories and versions of all voters.
     pub fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
-        let known = self.0.known_voters.load_full();
-        known.unwrap_or_else(|| self.voters()).check_upgrade(level)
+        let reported = self.0.known_voters.load_full();
+        reported.unwrap_or_else(|| self.voters()).check_upgrade(level)
     }
 
     /// Caches a leader's address that another node has reported.
     pub fn hear_address(&self, id: NodeId, address: Address) {
-        let mut known = self.0.addresses.lock();
-        if known.len() >= ADDRESSES_MAX && !known.contains_key(&id) {
-            known.clear();
+        let mut addresses = self.0.addresses.lock();
+        if addresses.len() >= ADDRESSES_MAX && !addresses.contains_key(&id) {
+            addresses.clear();
         }
-        known.insert(id, address);
+        addresses.insert(id, address);
     }
 }
 
@@ -110,33 +111,37 @@ impl Handler<WriteVoters> for QuorumActor {
     }
 }
 
-fn versions_of(response: &ApiVersionsResponse) -> Result<(i16, i16), ErrorCode> {
+/// The lowest and highest level of `kraft.version` that a node supports, by its response.
+fn supported_kraft_versions(response: &ApiVersionsResponse) -> Result<(i16, i16), ErrorCode> {
     match ErrorCode::from_code(response.error_code) {
         Some(ErrorCode::None) => {}
         code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
     }
-    let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
-    Ok(found.map_or((0, 0), |feature| (feature.min_version, feature.max_version)))
+    let kraft_feature =
+        response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
+    Ok(kraft_feature.map_or((0, 0), |feature| (feature.min_version, feature.max_version)))
 }
 
 impl QuorumActor {
     /// Sends ApiVersions to a future voter at its own endpoint, so that no unreachable voter is added.
     pub(crate) fn ask_versions(&mut self, ticket: u64, voter: &Voter, ctx: &mut Context<Self>) {
-        let Some(at) = voter.at(self.quorum.listener()) else { return };
+        let Some(endpoint) = voter.at(self.quorum.listener()) else { return };
         let request = ApiVersionsRequest {
             client_software_name: "vltava".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
-        let answer = self.spec.peers.versions(&(at.host.clone(), at.port), request);
+        let answer = self.spec.peers.versions(&(endpoint.host.clone(), endpoint.port), request);
         ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
-            let versions =
-                answered.map_err(ErrorCode::from).and_then(|response| versions_of(&response));
+            let versions = answered
+                .map_err(ErrorCode::from)
+                .and_then(|response| supported_kraft_versions(&response));
             actor.step(Event::VersionsOf { ticket, versions }, ctx);
         }));
     }
 
-    /// Sends this node's voter report to the leader. The Raft state machine retries after any failure.
+    /// Asks the leader `to` to update, add or remove this node's voter entry, and logs the answer.
+    /// The Raft state machine repeats the report after any failure.
     pub(crate) fn report(
         &mut self,
         to: NodeId,
@@ -166,7 +171,8 @@ impl QuorumActor {
                 Box::pin(async { answer.await.map(|response| response.error_code) })
             }
         };
-        let asked = match report {
+
+        let report_name = match report {
             Report::Update => "update",
             Report::Join => "join",
             Report::Replace(_) => "replace",
@@ -175,17 +181,18 @@ impl QuorumActor {
             let code = answered
                 .map(|code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError));
             tracing::info!(
-                report = asked,
+                report = report_name,
                 answer = code.as_ref().map_or_else(ToString::to_string, ToString::to_string),
                 "sent this node's voter report to the leader of the metadata quorum"
             );
+
             // If the leader does not support the request, a retry is pointless.
-            let is_known = matches!(
+            let is_settled = matches!(
                 code,
                 Ok(ErrorCode::None | ErrorCode::UnsupportedVersion)
                     | Err(ClientError::Unsupported(_))
             );
-            if report == Report::Update && is_known {
+            if report == Report::Update && is_settled {
                 actor.step(Event::Reported, ctx);
             }
         }));
@@ -193,10 +200,10 @@ impl QuorumActor {
 
     fn update_request(&self, current_leader_epoch: LeaderEpoch) -> UpdateRaftVoterRequest {
         let spec = &self.spec;
-        let listeners = spec.endpoints.iter().map(|at| update::Listener {
-            name: at.name.clone(),
-            host: at.host.clone(),
-            port: at.port,
+        let listeners = spec.endpoints.iter().map(|endpoint| update::Listener {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
             ..Default::default()
         });
         let (min_supported_version, max_supported_version) = crate::voters::KRAFT_VERSIONS;
@@ -217,10 +224,10 @@ impl QuorumActor {
 
     fn join_request(&self) -> AddRaftVoterRequest {
         let spec = &self.spec;
-        let listeners = spec.endpoints.iter().map(|at| add::Listener {
-            name: at.name.clone(),
-            host: at.host.clone(),
-            port: at.port,
+        let listeners = spec.endpoints.iter().map(|endpoint| add::Listener {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
             ..Default::default()
         });
         AddRaftVoterRequest {

@@ -6,7 +6,7 @@
 //! ```text
 //!              first                          high watermark          written     end of the machine's log
 //!   ── log ──────┼───────────────────────────────────┼───────────────────┼───────────────┤
-//!                ╰── tail: kept for subscribers who have not been told ──┴── unwritten ──╯
+//!                ╰── tail: cached until all subscribers have received it ┴── unwritten ──╯
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +26,7 @@ use crate::subscriber::{Source, Subscriber};
 use vltava_metadata::Image;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
-use vltava_protocol::wire::records::{Batch, split};
+use vltava_protocol::wire::records::split;
 
 /// The most batches kept in memory for subscribers that have not received them yet; older ones are read from the log.
 const TAIL_BATCHES_MAX: usize = 4_096;
@@ -37,7 +37,9 @@ const LOADED_LAG_MAX: Offset = 1_000;
 
 /// A proposal that the Raft state machine has not yet accepted or refused.
 pub(crate) struct Proposal {
+    /// For each batch, its records in the log's format.
     pub(crate) encoded: Vec<Vec<Bytes>>,
+    /// The same records as values, so that subscribers need not decode them.
     pub(crate) batches: Vec<Vec<VersionedRecord>>,
 }
 
@@ -123,12 +125,13 @@ impl Core {
         let outcome = self.store.append(batches, now);
         let written = match &outcome {
             Ok(()) => batches.len(),
-            Err(_) => written_of(batches, self.store.log().log_end_offset()),
+            Err(_) => count_written_bytes(batches, self.store.log().log_end_offset()),
         };
         self.uncovered_bytes += written as u64;
         (written, outcome)
     }
 
+    /// Queues the first batch of this node's epoch, for which the machine has assigned the offsets.
     pub(crate) fn append_leader_change(
         &mut self,
         epoch: LeaderEpoch,
@@ -153,6 +156,7 @@ impl Core {
         );
     }
 
+    /// Queues the batch that stores the machine's current voters.
     pub(crate) fn append_voters(
         &mut self,
         epoch: LeaderEpoch,
@@ -160,7 +164,7 @@ impl Core {
         version: Option<i16>,
         now: Millis,
     ) {
-        let bytes = control::voters_batch((first, epoch), version, self.machine.voters(), now);
+        let bytes = control::voters_batch(first, epoch, version, self.machine.voters(), now);
         let last = self.machine.shape().end - 1;
         self.append(
             bytes,
@@ -168,6 +172,8 @@ impl Core {
         );
     }
 
+    /// Queues the batches of the proposal that the machine has just accepted, from offset `first`
+    /// on.
     pub(crate) fn append_proposal(&mut self, epoch: LeaderEpoch, mut first: Offset, now: Millis) {
         let Some(Proposal { encoded, batches }) = self.proposal.take() else { return };
         for (encoded, records) in encoded.into_iter().zip(batches) {
@@ -187,8 +193,12 @@ impl Core {
         );
     }
 
+    /// Queues a batch for the next write, and caches it for subscribers.
     fn append(&mut self, bytes: Bytes, batch: CommittedBatch) {
-        debug_assert!(self.tail.back().is_none_or(|one| one.last + 1 == batch.first), "a gap");
+        debug_assert!(
+            self.tail.back().is_none_or(|previous| previous.last + 1 == batch.first),
+            "a gap"
+        );
         self.tail.push_back(Arc::new(CommittedBatch { bytes: bytes.len(), ..batch }));
         self.unwritten.extend_from_slice(&bytes);
     }
@@ -222,29 +232,27 @@ impl Core {
         self.uncovered_bytes = 0;
     }
 
-    /// Drops the cached recent batches that all subscribers have received, and committed ones beyond the limit.
-    pub(crate) fn forget_told<'a>(&mut self, subscribers: impl Iterator<Item = &'a Subscriber>) {
+    /// Drops the cached batches that all subscribers have received, and committed batches beyond
+    /// the limit. Also drops the cached image once it lags too far behind.
+    pub(crate) fn trim_caches<'a>(&mut self, subscribers: impl Iterator<Item = &'a Subscriber>) {
         let committed = self.machine.high_watermark().unwrap_or(0);
-        let told =
+        let delivered =
             subscribers.filter_map(Subscriber::next).min().unwrap_or(committed).min(committed);
-        while self.tail.front().is_some_and(|batch| {
-            batch.last < told || (batch.last < committed && self.tail.len() > TAIL_BATCHES_MAX)
-        }) {
+        while let Some(oldest) = self.tail.front() {
+            let is_excess = oldest.last < committed && self.tail.len() > TAIL_BATCHES_MAX;
+            if oldest.last >= delivered && !is_excess {
+                break;
+            }
             self.tail.pop_front();
         }
-        if self
-            .loaded
-            .as_ref()
-            .is_some_and(|image| committed - image.provenance.offset > LOADED_LAG_MAX)
-        {
-            self.loaded = None;
-        }
+
+        self.loaded.take_if(|image| committed - image.provenance.offset > LOADED_LAG_MAX);
     }
 }
 
 impl Source for Core {
     fn high_watermark(&self) -> Option<Offset> {
-        self.machine.high_watermark().filter(|_| self.is_current)
+        if self.is_current { self.machine.high_watermark() } else { None }
     }
 
     fn end(&self) -> Offset {
@@ -268,8 +276,9 @@ impl Source for Core {
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error> {
         // Reuse the cached image only if the log still has the records that follow it.
         let start = self.start();
-        let known = self.loaded.take().filter(|known| known.provenance.snapshot_offset() >= start);
-        let image = match known {
+        let cached =
+            self.loaded.take().filter(|cached| cached.provenance.snapshot_offset() >= start);
+        let image = match cached {
             Some(image) => image,
             None => Arc::new(self.store.load(self.machine.high_watermark().unwrap_or(0))?),
         };
@@ -285,8 +294,8 @@ impl Source for Core {
     fn read(&self, from: Offset) -> Result<Vec<Arc<CommittedBatch>>, Error> {
         let committed = self.machine.high_watermark().unwrap_or(0);
         if self.tail.front().is_some_and(|batch| batch.first <= from) {
-            let at = self.tail.partition_point(|batch| batch.last < from);
-            let batches = self.tail.range(at..).take_while(|batch| batch.last < committed);
+            let index = self.tail.partition_point(|batch| batch.last < from);
+            let batches = self.tail.range(index..).take_while(|batch| batch.last < committed);
             return Ok(batches.cloned().collect());
         }
         let read = self.store.read(from, committed)?;
@@ -295,8 +304,10 @@ impl Source for Core {
 }
 
 /// The number of bytes of `batches` that a log ending at `end` already has.
-fn written_of(batches: &[u8], end: Offset) -> usize {
-    let there = |batch: &Batch<'_>| batch.header().base_offset < end;
-    let written = split(batches).map_while(Result::ok).take_while(there);
-    written.map(|batch| batch.bytes().len()).sum()
+fn count_written_bytes(batches: &[u8], end: Offset) -> usize {
+    split(batches)
+        .map_while(Result::ok)
+        .take_while(|batch| batch.header().base_offset < end)
+        .map(|batch| batch.bytes().len())
+        .sum()
 }

@@ -13,7 +13,7 @@ use actix::{ActorFutureExt, AsyncContext, Context, SpawnHandle, WrapFuture};
 use bytes::Bytes;
 
 use crate::actor::QuorumActor;
-use crate::actor::messenger::leader_of;
+use crate::actor::messenger::leader_from_wire;
 use crate::batch;
 use crate::lineage::Lineage;
 use crate::lineage::guard::Objection;
@@ -39,13 +39,14 @@ const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 1 << 20;
 
 /// The most distinct failure reasons that are logged until a fetch succeeds.
-const COMPLAINTS_MAX: usize = 16;
+const LOGGED_FAILURES_MAX: usize = 16;
 
-/// The pause before each fetch of a node that objects to its controllers, which may go on for days.
+/// The pause before each fetch of a node that refuses to follow its controllers, which may go on
+/// for days. See [`Objection`].
 const OBJECTING_PAUSE: Duration = Duration::from_millis(100);
 
 /// The Raft event for an unusable fetch response.
-const FAILED: Event = Event::FetchFailed { disconnected: false };
+const FETCH_FAILED: Event = Event::FetchFailed { disconnected: false };
 
 /// The state of this node's fetches from the leader.
 #[derive(Default)]
@@ -59,12 +60,12 @@ pub(crate) struct Following {
     /// The records of the last fetch.
     fetched: Bytes,
     /// The snapshot that is being fetched, kept across failures of single pieces.
-    part: Option<Part>,
+    part: Option<PartialSnapshot>,
     /// The reasons why fetches have failed since the last success: each is logged once.
-    complaints: BTreeSet<String>,
+    logged_failures: BTreeSet<String>,
     /// The lineage of the leader that has offered a snapshot.
     offered: Lineage,
-    /// Since when responses name leaders from before the end of this log.
+    /// Since when responses name a leader whose epoch is older than the last epoch of this log.
     pub(crate) stale_since: Option<Millis>,
     /// Since when fetches fail, without an answer of a leader in between.
     failing_since: Option<Millis>,
@@ -73,23 +74,28 @@ pub(crate) struct Following {
 }
 
 impl Following {
-    /// Notes the reason of a failure. True if it is to be logged.
-    pub(crate) fn is_new_complaint(&mut self, why: &str) -> bool {
-        self.complaints.len() < COMPLAINTS_MAX && self.complaints.insert(why.to_owned())
+    /// Notes the reason of a failure. Returns `true` if the reason is new, and should be logged.
+    pub(crate) fn note_failure(&mut self, why: &str) -> bool {
+        self.logged_failures.len() < LOGGED_FAILURES_MAX
+            && self.logged_failures.insert(why.to_owned())
     }
 }
 
-struct Part {
+/// A snapshot that is being downloaded.
+struct PartialSnapshot {
     id: SnapshotId,
     file: Arc<dyn File>,
+    /// The number of bytes received so far.
     position: u64,
 }
 
-fn position_of(offset: Offset, epoch: LeaderEpoch) -> Option<OffsetAndEpoch> {
+/// Reads a position from a response, where a negative number means that there is none.
+fn position_from_wire(offset: Offset, epoch: LeaderEpoch) -> Option<OffsetAndEpoch> {
     (offset >= 0 && epoch >= 0).then_some(OffsetAndEpoch::new(offset, epoch))
 }
 
-fn error_of(code: i16) -> Option<ErrorCode> {
+/// Reads the error code of a response; `None` for success.
+fn error_from_wire(code: i16) -> Option<ErrorCode> {
     match code {
         0 => None,
         code => Some(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
@@ -97,43 +103,52 @@ fn error_of(code: i16) -> Option<ErrorCode> {
 }
 
 impl QuorumActor {
-    /// The address of the node to fetch from.
+    /// Returns the address for the next request: the leader's if `target` names a leader that can
+    /// be used, and otherwise that of each known controller in turn. `None` if none is known.
     pub(crate) fn address(&mut self, target: FetchTarget) -> Option<Address> {
         let voters = Arc::clone(self.core.as_ref()?.machine.voters());
         let listener = self.quorum.listener().to_owned();
-        let of_voter = |id| {
+        let voter_address = |id| {
             let endpoint = voters.get(id)?.at(&listener)?;
             Some((endpoint.host.clone(), endpoint.port))
         };
-        // A node that objects looks for a leader of its own history among all controllers. So does one whose leader
-        // stays away: after a recovery its stored voters, and the address that another has named, may be outdated.
-        let long_ago = self.spec.clock.monotonic() - self.spec.fetch_timeout_ms;
-        let is_away = self.following.failing_since.is_some_and(|since| since < long_ago);
+
+        // A node with an objection looks for a leader of its own history among all controllers. So
+        // does a node whose leader stays unreachable: after a recovery, its stored voters and the
+        // addresses that other nodes have reported may be outdated.
+        let cutoff = self.spec.clock.monotonic() - self.spec.fetch_timeout_ms;
+        let is_unreachable = self.following.failing_since.is_some_and(|since| since < cutoff);
         if let FetchTarget::Leader(id) = target
             && self.quorum.objection().is_none()
-            && !(is_away && self.quorum.kraft_version() > 0)
+            && !(is_unreachable && self.quorum.kraft_version() > 0)
         {
-            let told = self.quorum.0.addresses.lock().get(&id).cloned();
-            if let Some(known) = told.or_else(|| of_voter(id)) {
-                return Some(known);
+            let reported = self.quorum.0.addresses.lock().get(&id).cloned();
+            if let Some(address) = reported.or_else(|| voter_address(id)) {
+                return Some(address);
             }
             // The leader's address is unknown: fall through, because any node's response names it.
         }
-        let mut known = self.spec.bootstrap_servers.clone();
-        known.extend(voters.iter().filter_map(|voter| of_voter(voter.key.id)));
-        known.extend(self.quorum.0.addresses.lock().values().cloned());
+
+        let mut candidates = self.spec.bootstrap_servers.clone();
+        candidates.extend(voters.iter().filter_map(|voter| voter_address(voter.key.id)));
+        candidates.extend(self.quorum.0.addresses.lock().values().cloned());
         if self.quorum.is_displaced() {
-            known = self.configured();
+            // This node runs on a copied volume, whose stored addresses lead to the original
+            // cluster.
+            candidates = self.configured_controllers();
         }
-        known.sort_unstable();
-        known.dedup();
-        let own: Vec<_> = self.spec.endpoints.iter().map(|at| (&*at.host, at.port)).collect();
-        known.retain(|(host, port)| !own.contains(&(&**host, *port)));
+        candidates.sort_unstable();
+        candidates.dedup();
+        let own_addresses: Vec<_> =
+            self.spec.endpoints.iter().map(|endpoint| (&*endpoint.host, endpoint.port)).collect();
+        candidates.retain(|(host, port)| !own_addresses.contains(&(&**host, *port)));
+
         self.following.round = self.following.round.wrapping_add(1);
-        let at = self.following.round.checked_rem(known.len())?;
-        known.get(at).cloned()
+        let index = self.following.round.checked_rem(candidates.len())?;
+        candidates.get(index).cloned()
     }
 
+    /// Builds the request that fetches the metadata log from `position` on.
     fn fetch_request(&self, epoch: LeaderEpoch, position: OffsetAndEpoch) -> FetchRequest {
         let me = self.spec.me;
         let partition = FetchPartition {
@@ -146,6 +161,7 @@ impl QuorumActor {
             replica_directory_id: me.directory_id,
             ..Default::default()
         };
+
         FetchRequest {
             cluster_id: Some(self.spec.cluster_id.clone()),
             // Every supported controller accepts version 15 or later, where this field replaces `replica_id`.
@@ -164,6 +180,7 @@ impl QuorumActor {
         }
     }
 
+    /// Sends a fetch of the log, and handles the response in the background.
     pub(crate) fn fetch(
         &mut self,
         from: FetchTarget,
@@ -182,21 +199,23 @@ impl QuorumActor {
                 })
             }
             Some(to) => self.spec.peers.fetch(&to, request),
-            None => nobody(),
+            None => unknown_leader_failure(),
         };
         self.await_answer(answer, ctx, |actor, response, ctx| actor.fetch_answered(response, ctx));
     }
 
-    /// Waits for a response. Only one request is under way at a time: a new one cancels the previous one.
+    /// Waits for a response in the background, and passes it to `on_response`. A failed request is
+    /// reported to the machine. A new request cancels the previous one, so only one is under way.
     fn await_answer<T: 'static>(
         &mut self,
         answer: Answer<T>,
         ctx: &mut Context<Self>,
-        then: impl FnOnce(&mut Self, T, &mut Context<Self>) + 'static,
+        on_response: impl FnOnce(&mut Self, T, &mut Context<Self>) + 'static,
     ) {
         if let Some(task) = self.following.task.take() {
             ctx.cancel_future(task);
         }
+
         self.following.number += 1;
         let number = self.following.number;
         let task =
@@ -208,9 +227,9 @@ impl QuorumActor {
                 }
                 actor.following.task = None;
                 match answered {
-                    Ok(response) => then(actor, response, ctx),
+                    Ok(response) => on_response(actor, response, ctx),
                     Err(error) => {
-                        actor.complain(error.to_string());
+                        actor.log_fetch_failure(error.to_string());
                         actor.following.failing_since.get_or_insert(actor.spec.clock.monotonic());
                         let disconnected = matches!(error, ClientError::Disconnected(_));
                         actor.step(Event::FetchFailed { disconnected }, ctx);
@@ -220,78 +239,100 @@ impl QuorumActor {
         self.following.task = Some(task);
     }
 
-    fn complain(&mut self, why: String) {
-        if self.following.is_new_complaint(&why) {
+    fn log_fetch_failure(&mut self, why: String) {
+        if self.following.note_failure(&why) {
             tracing::warn!(why, "cannot fetch metadata from the controllers");
         }
     }
 
     fn refuse_answer(&mut self, objection: Objection, ctx: &mut Context<Self>) {
-        self.object(objection);
-        self.step(FAILED, ctx);
+        self.raise_objection(objection);
+        self.step(FETCH_FAILED, ctx);
     }
 
+    /// Handles the response to a fetch: checks that it belongs to this node's cluster and history,
+    /// and that its batches are intact, then passes it to the machine.
     fn fetch_answered(&mut self, response: FetchResponse, ctx: &mut Context<Self>) {
-        let lineage = Lineage::of_tags(&response.unknown_tags).unwrap_or_default();
-        match self.judge_lineage(&lineage) {
+        let lineage = Lineage::from_tags(&response.unknown_tags).unwrap_or_default();
+        match self.check_lineage(&lineage) {
             Ok(None) => {}
             Ok(Some(objection)) => return self.refuse_answer(objection, ctx),
             Err(error) => return self.fail(&error, ctx),
         }
+
         for node in response.node_endpoints {
             if let Ok(port) = u16::try_from(node.port) {
                 self.quorum.hear_address(node.node_id, (node.host, port));
             }
         }
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-            match error_of(response.error_code) {
-                Some(ErrorCode::InconsistentClusterId) => self.object(Objection::Differs(format!(
-                    "the controllers do not belong to this node's cluster, {}",
-                    self.spec.cluster_id
-                ))),
-                code => self
-                    .complain(code.map_or("the response is empty", ErrorCode::message).to_owned()),
-            }
-            return self.step(FAILED, ctx);
+        let partition = match partition {
+            Some(partition) if response.error_code == 0 => partition,
+            _ => return self.handle_refused_fetch(response.error_code, ctx),
         };
+
         let bytes = partition.records.unwrap_or_default();
-        let read = batch::outline(&bytes).and_then(|all| Ok((all, batch::control(&bytes)?)));
+        let read =
+            batch::outline(&bytes).and_then(|batches| Ok((batches, batch::control(&bytes)?)));
         let (batches, control) = match read {
             Ok(read) => read,
             Err(error) => {
-                self.complain(format!("the leader has sent damaged batches: {error}"));
-                return self.step(FAILED, ctx);
+                self.log_fetch_failure(format!("the leader has sent damaged batches: {error}"));
+                return self.step(FETCH_FAILED, ctx);
             }
         };
+
         let leader = partition.current_leader;
         let diverging = partition.diverging_epoch;
         let snapshot = partition.snapshot_id;
         let fetched = Fetched {
-            code: error_of(partition.error_code),
-            leader: leader_of(leader.leader_id, leader.leader_epoch),
+            code: error_from_wire(partition.error_code),
+            leader: leader_from_wire(leader.leader_id, leader.leader_epoch),
             high_watermark: (partition.high_watermark >= 0).then_some(partition.high_watermark),
-            diverging: position_of(diverging.end_offset, diverging.epoch),
-            snapshot: position_of(snapshot.end_offset, snapshot.epoch),
+            diverging: position_from_wire(diverging.end_offset, diverging.epoch),
+            snapshot: position_from_wire(snapshot.end_offset, snapshot.epoch),
             batches,
             control,
         };
-        if let Some(objection) = self.judge_answer(&fetched) {
+
+        if let Some(objection) = self.check_response(&fetched) {
             return self.refuse_answer(objection, ctx);
         }
         self.accept_answer(&fetched);
-        self.following.failing_since.take_if(|_| fetched.code.is_none());
-        if self.quorum.objection().is_none() {
-            self.following.complaints.clear();
+        if fetched.code.is_none() {
+            self.following.failing_since = None;
         }
+        if self.quorum.objection().is_none() {
+            self.following.logged_failures.clear();
+        }
+
         if fetched.snapshot.is_some() {
             self.following.offered = lineage;
         }
+        // The machine sees only offsets. If it accepts them, `append_fetched` takes these bytes.
         self.following.fetched = bytes;
         self.step(Event::Fetched(fetched), ctx);
         self.following.fetched = Bytes::new();
     }
 
+    /// Handles a fetch response that has a top-level error, or no partition.
+    fn handle_refused_fetch(&mut self, error_code: i16, ctx: &mut Context<Self>) {
+        match error_from_wire(error_code) {
+            Some(ErrorCode::InconsistentClusterId) => {
+                self.raise_objection(Objection::Differs(format!(
+                    "the controllers do not belong to this node's cluster, {}",
+                    self.spec.cluster_id
+                )))
+            }
+            code => {
+                let why = code.map_or("the response is empty", ErrorCode::message);
+                self.log_fetch_failure(why.to_owned());
+            }
+        }
+        self.step(FETCH_FAILED, ctx);
+    }
+
+    /// Appends the batches of the current fetch response to the log, and starts their sync.
     pub(crate) fn append_fetched(
         &mut self,
         now: Millis,
@@ -301,15 +342,17 @@ impl QuorumActor {
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         match core.append_whole(&bytes, now).1 {
             Ok(()) => self.write_and_sync(ctx),
-            Err(error) => self.unwritten(error, ctx),
+            Err(error) => self.handle_write_error(error, ctx),
         }
     }
 
     /// Handles a failed append. Batches that hit a full disk are fetched again; any other error is fatal.
-    fn unwritten(&mut self, error: Error, ctx: &mut Context<Self>) -> Result<(), Error> {
-        let Some(core) = self.core.as_ref().filter(|_| error.is_shortage()) else {
+    fn handle_write_error(&mut self, error: Error, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let Some(core) = &self.core else { return Err(error) };
+        if !error.is_shortage() {
             return Err(error);
-        };
+        }
+
         tracing::warn!(%error, "cannot append the fetched metadata: out of disk space, file descriptors or memory; retrying");
         let end = core.store.log().log_end_offset();
         self.step(Event::Unwritten { end }, ctx);
@@ -317,6 +360,8 @@ impl QuorumActor {
         self.write_and_sync(ctx)
     }
 
+    /// Requests the next part of the snapshot `id` from the leader `from`. Starts a new file unless
+    /// this snapshot is already being downloaded.
     pub(crate) fn fetch_snapshot(
         &mut self,
         from: NodeId,
@@ -327,15 +372,16 @@ impl QuorumActor {
         if self.following.part.as_ref().is_none_or(|part| part.id != id) {
             let Some(core) = &self.core else { return Ok(()) };
             match core.store.begin_snapshot(id) {
-                Ok(file) => self.following.part = Some(Part { id, file, position: 0 }),
-                Err(error) => return self.unwritten(error, ctx),
+                Ok(file) => self.following.part = Some(PartialSnapshot { id, file, position: 0 }),
+                Err(error) => return self.handle_write_error(error, ctx),
             }
         }
+
         let position = self.following.part.as_ref().map_or(0, |part| part.position);
         let request = self.snapshot_request(epoch, id, position);
         let answer = match self.address(FetchTarget::Leader(from)) {
             Some(to) => self.spec.peers.fetch_snapshot(&to, request),
-            None => nobody(),
+            None => unknown_leader_failure(),
         };
         self.await_answer(answer, ctx, move |actor, response, ctx| {
             if let Err(error) = actor.snapshot_answered(from, epoch, response, ctx) {
@@ -345,6 +391,7 @@ impl QuorumActor {
         Ok(())
     }
 
+    /// Builds the request for the part of the snapshot `id` that starts at byte `position`.
     fn snapshot_request(
         &self,
         epoch: LeaderEpoch,
@@ -364,6 +411,7 @@ impl QuorumActor {
             replica_directory_id: me.directory_id,
             ..Default::default()
         };
+
         FetchSnapshotRequest {
             cluster_id: Some(self.spec.cluster_id.clone()),
             replica_id: me.id,
@@ -377,6 +425,8 @@ impl QuorumActor {
         }
     }
 
+    /// Writes a received part of the snapshot to its file. Then asks for the next part, or installs
+    /// the snapshot if it is complete.
     fn snapshot_answered(
         &mut self,
         from: NodeId,
@@ -386,24 +436,28 @@ impl QuorumActor {
     ) -> Result<(), Error> {
         let wanted =
             self.core.as_ref().and_then(|core| core.machine.role().known_leader()?.snapshot);
-        let id = self
+        let downloading = self
             .following
             .part
             .as_ref()
             .map(|part| OffsetAndEpoch::new(part.id.offset, part.id.epoch));
-        if wanted != id {
+        if wanted != downloading {
             // The leader has changed during the snapshot fetch. A late response must not replace the log.
             self.following.part = None;
             return Ok(());
         }
+
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let (Some(partition), Some(part)) = (partition, &mut self.following.part) else {
-            self.step(FAILED, ctx);
+            self.step(FETCH_FAILED, ctx);
             return Ok(());
         };
-        if let Some(code) = error_of(response.error_code).or(error_of(partition.error_code)) {
+
+        if let Some(code) =
+            error_from_wire(response.error_code).or(error_from_wire(partition.error_code))
+        {
             self.following.part = None;
-            let leader = leader_of(
+            let leader = leader_from_wire(
                 partition.current_leader.leader_id,
                 partition.current_leader.leader_epoch,
             );
@@ -413,37 +467,42 @@ impl QuorumActor {
             );
             return Ok(());
         }
+
         let id = part.id;
         if let Err(error) = part.file.write_at(&partition.unaligned_records, part.position) {
-            return self.unwritten(error.into(), ctx);
+            return self.handle_write_error(error.into(), ctx);
         }
         part.position += partition.unaligned_records.len() as u64;
-        let whole = u64::try_from(partition.size).is_ok_and(|size| part.position >= size);
-        if !whole && partition.unaligned_records.is_empty() {
-            self.step(FAILED, ctx);
+
+        let is_complete = u64::try_from(partition.size).is_ok_and(|size| part.position >= size);
+        if !is_complete && partition.unaligned_records.is_empty() {
+            self.step(FETCH_FAILED, ctx);
             return Ok(());
         }
+
         self.step(Event::SnapshotProgress, ctx);
-        if !whole {
+        if !is_complete {
             return self.fetch_snapshot(from, epoch, id, ctx);
         }
         self.following.part = None;
-        self.snapshot_whole(id, ctx)
+        self.install_snapshot(id, ctx)
     }
 
-    fn snapshot_whole(&mut self, id: SnapshotId, ctx: &mut Context<Self>) -> Result<(), Error> {
+    /// Replaces the log with the completely downloaded snapshot `id`.
+    fn install_snapshot(&mut self, id: SnapshotId, ctx: &mut Context<Self>) -> Result<(), Error> {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         let control = match core.store.finish_snapshot(id, self.following.offered.clone(), now) {
             // A corrupt snapshot is fetched again. The leader may have a newer one by then.
             Err(Error::Corrupt(why)) => {
                 let end = core.store.log().log_end_offset();
-                self.complain(format!("the leader has sent a damaged snapshot: {why}"));
+                self.log_fetch_failure(format!("the leader has sent a damaged snapshot: {why}"));
                 self.step(Event::Unwritten { end }, ctx);
                 return Ok(());
             }
             finished => finished?,
         };
+
         core.forget_log();
         self.restart_subscribers();
         let id = OffsetAndEpoch::new(id.offset, id.epoch);
@@ -452,7 +511,7 @@ impl QuorumActor {
     }
 }
 
-fn nobody<T>() -> Answer<T> {
+fn unknown_leader_failure<T>() -> Answer<T> {
     Box::pin(async {
         Err(ClientError::Protocol("the address of the metadata quorum's leader is unknown".into()))
     })

@@ -88,13 +88,15 @@ impl Handler<ReadSnapshot> for QuorumActor {
     /// Finds the snapshot's file and reads it on the blocking pool, so that the actor does not wait for the disk.
     fn handle(&mut self, ReadSnapshot { query, answer }: ReadSnapshot, _: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
-        let found = self.core.as_mut().map(|core| core.find_snapshot(&query, now));
-        let (files, path) = match found.unwrap_or(Err(ErrorCode::BrokerNotAvailable)) {
-            Ok(found) => found,
+        let location = self.core.as_mut().map(|core| core.find_snapshot(&query, now));
+        let (files, path) = match location.unwrap_or(Err(ErrorCode::BrokerNotAvailable)) {
+            Ok(location) => location,
             // The fetcher may have gone.
             Err(code) => return drop(answer.send(Err(code))),
         };
-        let backup = self.spec.backup.clone().filter(|_| query.position == 0);
+
+        // Before its first part is sent, the latest snapshot is checked, and repaired if damaged.
+        let backup = if query.position == 0 { self.spec.backup.clone() } else { None };
         drop(vltava_runtime::blocking::spawn_blocking(move || {
             if let (Some(backup), Some(dir)) = (backup, path.parent())
                 && let Err(error) = snapshot_backup::repair(&*files, dir, &backup)
@@ -122,7 +124,7 @@ impl Core {
         })
     }
 
-    /// The file of a snapshot that a replica fetches.
+    /// Validates a request for a snapshot, and returns the file system and path of its file.
     fn find_snapshot(
         &mut self,
         query: &SnapshotQuery,
@@ -137,25 +139,14 @@ impl Core {
     }
 }
 
-/// Reads a part of a snapshot. One that was deleted meanwhile is not found.
+/// Reads the requested part of a snapshot. Fails with `SNAPSHOT_NOT_FOUND` if the file was deleted
+/// meanwhile.
 fn read_part(
     files: &dyn Files,
     path: &Path,
     query: &SnapshotQuery,
 ) -> Result<SnapshotPart, ErrorCode> {
-    let read = || -> io::Result<Option<SnapshotPart>> {
-        let file = files.open(path)?;
-        let size = file.len()?;
-        if query.position >= size {
-            return Ok(None);
-        }
-        let rest = usize::try_from(size - query.position).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; rest.min(query.max_bytes.clamp(1, SNAPSHOT_PART_MAX))];
-        let read = file.read_at(&mut bytes, query.position)?;
-        bytes.truncate(read);
-        Ok(Some(SnapshotPart { size, bytes: Bytes::from(bytes) }))
-    };
-    match read() {
+    match try_read_part(files, path, query) {
         Ok(Some(part)) => Ok(part),
         Ok(None) => Err(ErrorCode::PositionOutOfRange),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ErrorCode::SnapshotNotFound),
@@ -166,8 +157,27 @@ fn read_part(
     }
 }
 
-/// Writes a snapshot of an image, and also returns its size in bytes.
-fn write(
+/// Returns `None` if the requested position is at or beyond the end of the file.
+fn try_read_part(
+    files: &dyn Files,
+    path: &Path,
+    query: &SnapshotQuery,
+) -> io::Result<Option<SnapshotPart>> {
+    let file = files.open(path)?;
+    let size = file.len()?;
+    if query.position >= size {
+        return Ok(None);
+    }
+
+    let rest = usize::try_from(size - query.position).unwrap_or(usize::MAX);
+    let mut bytes = vec![0; rest.min(query.max_bytes.clamp(1, SNAPSHOT_PART_MAX))];
+    let read = file.read_at(&mut bytes, query.position)?;
+    bytes.truncate(read);
+    Ok(Some(SnapshotPart { size, bytes: Bytes::from(bytes) }))
+}
+
+/// Writes a snapshot of `image`, and its backup. Returns the snapshot's id and its size in bytes.
+fn write_snapshot(
     files: &Arc<dyn Files>,
     dir: &Path,
     image: &Image,
@@ -194,34 +204,39 @@ fn write(
 impl Handler<OfferImage> for QuorumActor {
     type Result = ();
 
+    /// Writes the image as a snapshot on the blocking pool. Ignores it if a snapshot is being
+    /// written, or the latest snapshot already covers it.
     fn handle(&mut self, OfferImage(image): OfferImage, ctx: &mut Context<Self>) {
         let now = self.now();
         let Some(core) = &self.core else { return };
         let id = SnapshotId::of(image.provenance);
         let committed = core.machine.high_watermark().unwrap_or(0);
-        let old = core.store.snapshots().last().is_some_and(|latest| id.offset <= latest.offset);
+        let is_covered =
+            core.store.snapshots().last().is_some_and(|latest| id.offset <= latest.offset);
         // An image is ahead of the high watermark only if it arrives late, from before a restart of the actor.
-        if self.snapshotting || old || id.offset > committed {
+        if self.snapshotting || is_covered || id.offset > committed {
             return;
         }
+
         self.snapshotting = true;
         let files = Arc::clone(core.store.files());
         let dir = core.store.dir().to_owned();
         let (kraft_version, voters) = core.machine.history().at(id.offset);
         let voters = voters.map(voters_record);
         let contents = Contents { kraft_version, voters, ..Contents::default() };
-        let covered = core.uncovered_bytes;
+        let covered_bytes = core.uncovered_bytes;
         let backup = self.spec.backup.clone();
         let writing = vltava_runtime::blocking::spawn_blocking(move || {
-            write(&files, &dir, &image, contents, now, backup.as_ref())
+            write_snapshot(&files, &dir, &image, contents, now, backup.as_ref())
         });
+
         ctx.spawn(writing.into_actor(self).map(move |written, actor: &mut Self, ctx| {
             actor.snapshotting = false;
             match written {
                 Ok(Ok((id, bytes))) => {
                     let now = actor.spec.clock.monotonic();
                     actor.quorum.metrics().snapshot_written(bytes, now);
-                    actor.snapshot_written(id, covered, ctx);
+                    actor.snapshot_written(id, covered_bytes, ctx);
                 }
                 Ok(Err(error)) => tracing::error!(%error, "cannot write a metadata snapshot"),
                 Err(error) => tracing::error!(%error, "cannot write a metadata snapshot"),
@@ -232,12 +247,13 @@ impl Handler<OfferImage> for QuorumActor {
 
 impl QuorumActor {
     /// Registers a new snapshot, and deletes the older snapshots and segments that it makes unnecessary.
-    fn snapshot_written(&mut self, id: SnapshotId, covered: u64, ctx: &mut Context<Self>) {
+    fn snapshot_written(&mut self, id: SnapshotId, covered_bytes: u64, ctx: &mut Context<Self>) {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return };
         core.store.add_snapshot(id);
-        core.uncovered_bytes = core.uncovered_bytes.saturating_sub(covered);
+        core.uncovered_bytes = core.uncovered_bytes.saturating_sub(covered_bytes);
         self.step(Event::SnapshotWritten(OffsetAndEpoch::new(id.offset, id.epoch)), ctx);
+
         let Some(core) = self.core.as_mut() else { return };
         match core.store.clean(now) {
             Ok(None) => {}

@@ -23,27 +23,30 @@ macro_rules! named_leader {
             .first()
             .and_then(|topic| topic.partitions.first())
             .map_or(LeaderAndEpoch::default(), |partition| {
-                leader_of(partition.leader_id, partition.leader_epoch)
+                leader_from_wire(partition.leader_id, partition.leader_epoch)
             })
     };
 }
 
 /// The leader as a response names it, with −1 for none.
-pub(crate) fn leader_of(leader_id: NodeId, epoch: LeaderEpoch) -> LeaderAndEpoch {
+pub(crate) fn leader_from_wire(leader_id: NodeId, epoch: LeaderEpoch) -> LeaderAndEpoch {
     LeaderAndEpoch { leader_id: (leader_id != NONE).then_some(leader_id), epoch: epoch.max(0) }
 }
 
 impl QuorumActor {
-    /// The voter's key and address. A key without a directory is one whose directory is unknown.
+    /// The key and address of voter `id`, for a request of the election protocol. `None` if the
+    /// voter is unknown, or this node keeps out of elections. A zero directory id means unknown.
     fn voter(&self, id: NodeId) -> Option<(ReplicaKey, Address)> {
-        let voter =
-            self.core.as_ref()?.machine.voters().get(id).filter(|_| !self.quorum.abstains())?;
-        let at = voter.at(self.quorum.listener())?;
-        Some((voter.key, (at.host.clone(), at.port)))
+        let voter = self.core.as_ref()?.machine.voters().get(id)?;
+        if self.quorum.abstains() {
+            return None;
+        }
+        let endpoint = voter.at(self.quorum.listener())?;
+        Some((voter.key, (endpoint.host.clone(), endpoint.port)))
     }
 
     /// Waits for an election response in the background, and passes it to the Raft state machine, however late.
-    fn pass_on<T: 'static>(
+    fn forward_response<T: 'static>(
         &self,
         answer: Answer<T>,
         ctx: &mut Context<Self>,
@@ -56,15 +59,18 @@ impl QuorumActor {
         }));
     }
 
+    /// Asks the voters `to` for their votes or pre-votes. `last` is the end of this node's log. The
+    /// machine gets one event for each voter, also if the request fails.
     pub(crate) fn request_votes(
         &mut self,
-        (epoch, last, pre_vote): (LeaderEpoch, OffsetAndEpoch, bool),
+        epoch: LeaderEpoch,
+        last: OffsetAndEpoch,
+        pre_vote: bool,
         to: &[NodeId],
         ctx: &mut Context<Self>,
     ) {
         tracing::info!(epoch, pre_vote, voters = %in_brackets(to), "standing for election in the metadata quorum");
         for &id in to {
-            let event = move |vote| Some(Event::Voted { voter: id, epoch, pre_vote, vote });
             let answer: Answer<vote::VoteResponse> = match self.voter(id) {
                 Some((key, address)) => {
                     let request = self.vote_request(key, epoch, last, pre_vote);
@@ -72,9 +78,10 @@ impl QuorumActor {
                 }
                 None => Box::pin(async { Err(ClientError::Protocol("unknown address".into())) }),
             };
-            self.pass_on(answer, ctx, move |answered| {
-                event(match answered {
-                    Ok(response) => Some(voted(&response)),
+
+            self.forward_response(answer, ctx, move |answered| {
+                let vote = match answered {
+                    Ok(response) => Some(read_vote(&response)),
                     // A voter from before KIP-996 does not support pre-votes, so it counts as granting.
                     Err(ClientError::Unsupported(_)) if pre_vote => {
                         Some(Voted { granted: true, ..Voted::default() })
@@ -83,11 +90,13 @@ impl QuorumActor {
                         tracing::debug!(voter = id, %error, "the vote request has failed");
                         None
                     }
-                })
+                };
+                Some(Event::Voted { voter: id, epoch, pre_vote, vote })
             });
         }
     }
 
+    /// Builds the Vote request for `voter`.
     fn vote_request(
         &self,
         voter: ReplicaKey,
@@ -106,6 +115,7 @@ impl QuorumActor {
             pre_vote,
             ..Default::default()
         };
+
         vote::VoteRequest {
             cluster_id: Some(self.spec.cluster_id.clone()),
             voter_id: voter.id,
@@ -121,16 +131,18 @@ impl QuorumActor {
     /// This node's endpoints: those in the voter set, and its configured ones for the other listeners.
     fn own_endpoints(&self) -> Vec<Endpoint> {
         let voters = self.core.as_ref().map(|core| core.machine.voters());
-        let known = voters.and_then(|voters| voters.get(self.spec.me.id));
-        let mut endpoints = known.map_or(Vec::new(), |voter| voter.endpoints.clone());
-        for own in &self.spec.endpoints {
-            if !endpoints.iter().any(|at| at.name == own.name) {
-                endpoints.push(own.clone());
+        let own_entry = voters.and_then(|voters| voters.get(self.spec.me.id));
+        let mut endpoints = own_entry.map_or(Vec::new(), |voter| voter.endpoints.clone());
+        for configured in &self.spec.endpoints {
+            if !endpoints.iter().any(|endpoint| endpoint.name == configured.name) {
+                endpoints.push(configured.clone());
             }
         }
         endpoints
     }
 
+    /// Tells the voters `to` that this node leads in `epoch` (BeginQuorumEpoch). A response may
+    /// name a later leader, and a refused connection shows that the voter is gone.
     pub(crate) fn begin_epoch(
         &mut self,
         epoch: LeaderEpoch,
@@ -145,13 +157,14 @@ impl QuorumActor {
                 leader_epoch: epoch,
                 ..Default::default()
             };
-            let endpoints =
-                self.own_endpoints().into_iter().map(|at| begin_quorum_epoch::LeaderEndpoint {
-                    name: at.name,
-                    host: at.host,
-                    port: at.port,
+            let endpoints = self.own_endpoints().into_iter().map(|endpoint| {
+                begin_quorum_epoch::LeaderEndpoint {
+                    name: endpoint.name,
+                    host: endpoint.host,
+                    port: endpoint.port,
                     ..Default::default()
-                });
+                }
+            });
             let request = begin_quorum_epoch::BeginQuorumEpochRequest {
                 cluster_id: Some(self.spec.cluster_id.clone()),
                 voter_id: id,
@@ -163,9 +176,10 @@ impl QuorumActor {
                 leader_endpoints: endpoints.collect(),
                 unknown_tags: self.quorum.lineage_tags(true),
             };
+
             let answer = self.spec.peers.begin_epoch(&address, request);
             let quorum = self.quorum.clone();
-            self.pass_on(answer, ctx, move |answered| match answered {
+            self.forward_response(answer, ctx, move |answered| match answered {
                 Ok(response) => Some(Event::LeaderNamed(named_leader!(response))),
                 Err(error) => {
                     if error.is_refused_connection() {
@@ -178,31 +192,34 @@ impl QuorumActor {
         }
     }
 
-    /// Tells the voters once that this node has resigned. A voter that misses it notices when its fetches fail.
+    /// The directory id of voter `id`; zero if it is unknown.
+    fn voter_directory(&self, id: NodeId) -> Uuid {
+        let voter = self.core.as_ref().and_then(|core| core.machine.voters().get(id));
+        voter.map_or(Uuid::ZERO, |voter| voter.key.directory_id)
+    }
+
+    /// Tells the voters `to` that this node has resigned (EndQuorumEpoch). Their order is that of
+    /// the preferred successors. The request is sent once: a voter that misses it notices when its
+    /// fetches fail.
     pub(crate) fn end_epoch(&mut self, epoch: LeaderEpoch, to: &[NodeId], ctx: &mut Context<Self>) {
-        let directory = |actor: &Self, id| {
-            let voters = actor.core.as_ref().map(|core| core.machine.voters());
-            voters
-                .and_then(|voters| voters.get(id))
-                .map_or(Uuid::ZERO, |voter| voter.key.directory_id)
-        };
-        let candidate = |id: &NodeId| end_quorum_epoch::ReplicaInfo {
-            candidate_id: *id,
-            candidate_directory_id: directory(self, *id),
+        let candidates = to.iter().map(|&id| end_quorum_epoch::ReplicaInfo {
+            candidate_id: id,
+            candidate_directory_id: self.voter_directory(id),
             ..Default::default()
-        };
+        });
         let partition = end_quorum_epoch::PartitionData {
             leader_id: self.spec.me.id,
             leader_epoch: epoch,
             preferred_successors: to.to_vec(),
-            preferred_candidates: to.iter().map(candidate).collect(),
+            preferred_candidates: candidates.collect(),
             ..Default::default()
         };
+
         let endpoints =
-            self.own_endpoints().into_iter().map(|at| end_quorum_epoch::LeaderEndpoint {
-                name: at.name,
-                host: at.host,
-                port: at.port,
+            self.own_endpoints().into_iter().map(|endpoint| end_quorum_epoch::LeaderEndpoint {
+                name: endpoint.name,
+                host: endpoint.host,
+                port: endpoint.port,
                 ..Default::default()
             });
         let request = end_quorum_epoch::EndQuorumEpochRequest {
@@ -215,12 +232,14 @@ impl QuorumActor {
             leader_endpoints: endpoints.collect(),
             unknown_tags: self.quorum.lineage_tags(true),
         };
+
         for &id in to {
             let Some((_, address)) = self.voter(id) else { continue };
             let answer = self.spec.peers.end_epoch(&address, request.clone());
             self.unacknowledged_resignations += 1;
             ctx.spawn(answer.into_actor(self).map(|answered, actor: &mut Self, ctx| {
                 actor.unacknowledged_resignations -= 1;
+                // A stopping actor lives on only to wait for these responses.
                 if actor.is_stopping && actor.unacknowledged_resignations == 0 {
                     return ctx.stop();
                 }
@@ -232,7 +251,7 @@ impl QuorumActor {
     }
 }
 
-fn voted(response: &vote::VoteResponse) -> Voted {
+fn read_vote(response: &vote::VoteResponse) -> Voted {
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let granted = partition.is_some_and(|partition| partition.vote_granted);
     if let Some(code) = ErrorCode::from_code(response.error_code)

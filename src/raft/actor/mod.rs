@@ -108,19 +108,24 @@ impl std::fmt::Debug for QuorumSpec {
 pub struct QuorumActor {
     pub(super) spec: QuorumSpec,
     pub(super) quorum: Quorum,
+    /// The machine and its open files; `None` while the files are closed.
     pub(super) core: Option<Core>,
     pub(super) subscribers: BTreeMap<String, Subscriber>,
+    /// The last id that was given to a proposal or a voter change.
     next_ticket: u64,
     /// Whether a `Flush` is queued, or waits for disk space or a file descriptor.
     pub(super) flush_due: bool,
     /// Since when the log waits for its disk: for room, for descriptors, or for a sync.
     pub(super) stalled_since: Option<Millis>,
+    /// Whether a sync of the log runs on the blocking pool.
     pub(super) syncing: bool,
-    pub(super) tell_due: bool,
+    /// Whether a timer will retry the delivery to subscribers.
+    pub(super) is_delivery_scheduled: bool,
     /// The time and the timer of the next tick.
     wake: Option<(Millis, SpawnHandle)>,
     /// The election state that a full disk has refused, and the timer that repeats its write.
     pub(super) state_due: Option<(ElectionState, SpawnHandle)>,
+    /// Whether a snapshot is being written on the blocking pool.
     pub(super) snapshotting: bool,
     /// The number of voters that have not yet acknowledged this node's resignation.
     pub(super) unacknowledged_resignations: usize,
@@ -129,6 +134,7 @@ pub struct QuorumActor {
     watch: DeathWatch,
 }
 
+/// Tells the actor to write and sync the pending batches.
 pub(super) struct Flush;
 
 vltava_runtime::without_reply!(Flush);
@@ -145,7 +151,7 @@ impl QuorumActor {
             flush_due: false,
             stalled_since: None,
             syncing: false,
-            tell_due: false,
+            is_delivery_scheduled: false,
             wake: None,
             state_due: None,
             snapshotting: false,
@@ -169,6 +175,7 @@ impl QuorumActor {
         self.spec.clock.now()
     }
 
+    /// Repairs and opens the files, and builds the machine from their contents.
     fn open(&mut self) -> Result<(), Error> {
         let lost = self.repair_files()?;
         let spec = &self.spec;
@@ -183,16 +190,18 @@ impl QuorumActor {
         let Opened { state, mut shape, history } = opened;
         let history = history.with_fixed(spec.fixed_voters.clone().unwrap_or_default());
         let voters = history.voters();
-        let may_vote = !spec.endpoints.is_empty();
-        if may_vote {
-            configured::follow_change(&store, state, &history)?;
+
+        let is_controller = !spec.endpoints.is_empty();
+        if is_controller {
+            configured::check_voter_change(&store, state, &history)?;
         }
-        let leads = voters.is_only(spec.me) && lost.offset == 0;
-        if !leads {
+        let leads_at_once = voters.is_only(spec.me) && lost.offset == 0;
+        if !leads_at_once {
             // A voter's fetch position promises the leader that the log before it is on disk. Also, unsynced records do
             // not count as committed here, so subscribers would wait until the next record.
             shape.synced = store.flush(now)?;
         }
+
         let settings = Settings {
             me: spec.me,
             endpoints: spec.endpoints.clone(),
@@ -205,6 +214,7 @@ impl QuorumActor {
             retry_backoff_ms: spec.retry_backoff_ms,
             request_timeout_ms: spec.request_timeout_ms,
         };
+
         self.quorum.0.voters.store(Arc::clone(voters));
         self.quorum.0.view.store(Some(Arc::clone(store.log().view())));
         let monotonic = spec.clock.monotonic();
@@ -225,15 +235,15 @@ impl QuorumActor {
         ctx.stop();
     }
 
-    /// Opens the files and starts the machine. Retries on a full disk: nothing is promised yet, and a restart would
-    /// find the disk just as full.
+    /// Opens the files and starts the machine. On a full disk it retries later: the node has sent
+    /// no vote or fetch yet, and a restart of the actor would find the disk just as full.
     pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
-        let begun = self.open().and_then(|()| {
+        let started = self.open().and_then(|()| {
             self.begin_guarding(ctx);
             self.resubscribe();
-            self.take_in(Event::Start, ctx)
+            self.try_step(Event::Start, ctx)
         });
-        match begun {
+        match started {
             Ok(()) => {}
             Err(error) if error.is_shortage() => {
                 tracing::warn!(%error, "cannot open the metadata log: out of disk space, file descriptors or memory; retrying");
@@ -246,14 +256,15 @@ impl QuorumActor {
 
     /// Passes an event to the Raft state machine and carries out the effects.
     pub(super) fn step(&mut self, event: Event, ctx: &mut Context<Self>) {
-        if let Err(error) = self.take_in(event, ctx) {
+        if let Err(error) = self.try_step(event, ctx) {
             self.fail(&error, ctx);
         }
     }
 
-    fn take_in(&mut self, event: Event, ctx: &mut Context<Self>) -> Result<(), Error> {
-        let changed = self.change(ctx, |machine, now| ((), machine.step(event, now)));
-        changed.map(drop)
+    /// Like [`Self::step`], but returns a storage error instead of stopping the actor.
+    fn try_step(&mut self, event: Event, ctx: &mut Context<Self>) -> Result<(), Error> {
+        self.run_machine(ctx, |machine, now| ((), machine.step(event, now)))?;
+        Ok(())
     }
 
     /// Lets the Raft state machine answer another node's request. Its effects are carried out before the answer is
@@ -263,7 +274,7 @@ impl QuorumActor {
         ctx: &mut Context<Self>,
         query: impl FnOnce(&mut Machine, Millis) -> (T, Vec<Effect>),
     ) -> Option<T> {
-        match self.change(ctx, query) {
+        match self.run_machine(ctx, query) {
             Ok(answer) => answer,
             Err(error) => {
                 self.fail(&error, ctx);
@@ -272,7 +283,9 @@ impl QuorumActor {
         }
     }
 
-    fn change<T>(
+    /// Calls `change` on the machine, carries out the effects, and publishes the new state. Returns
+    /// the answer of `change`, or `None` if the files are closed before or after it.
+    fn run_machine<T>(
         &mut self,
         ctx: &mut Context<Self>,
         change: impl FnOnce(&mut Machine, Millis) -> (T, Vec<Effect>),
@@ -284,14 +297,16 @@ impl QuorumActor {
         for effect in effects {
             self.perform(effect, now, ctx)?;
         }
+
         // The files are closed if a vote could not be written, or if a snapshot was discarded.
         let Some(core) = &self.core else { return Ok(None) };
         self.quorum.publish_lineage(&core.store.ledger().lineage);
-        self.quorum.note_role(&core.machine, self.spec.clock.monotonic());
-        self.wake(ctx);
+        self.quorum.publish_role(&core.machine, self.spec.clock.monotonic());
+        self.schedule_tick(ctx);
         Ok(Some(answer))
     }
 
+    /// Carries out one effect. `now` is the wall-clock time, for the timestamps of records.
     fn perform(
         &mut self,
         effect: Effect,
@@ -327,7 +342,7 @@ impl QuorumActor {
                     let _ = answer.send(outcome);
                 }
             }
-            Effect::VotersDue | Effect::RemovedFromVoters => self.tell(ctx),
+            Effect::VotersDue | Effect::RemovedFromVoters => self.deliver_events(ctx),
             Effect::AskVersions { ticket, voter } => self.ask_versions(ticket, &voter, ctx),
             Effect::Report { to, epoch, report } => self.report(to, epoch, report, ctx),
             Effect::Advance(high_watermark) => {
@@ -335,7 +350,7 @@ impl QuorumActor {
                 core.store.set_high_watermark(high_watermark);
                 self.quorum.0.high_watermark.store(high_watermark, Ordering::Release);
                 self.withdraw_objection();
-                self.tell(ctx);
+                self.deliver_events(ctx);
             }
             Effect::Publish(leader) => self.publish(leader, ctx),
             Effect::Fetch { from, epoch, position } => self.fetch(from, epoch, position, ctx),
@@ -345,7 +360,7 @@ impl QuorumActor {
             Effect::AppendFetched => self.append_fetched(now, ctx)?,
             Effect::Truncate(to) => self.truncate(to, now, ctx)?,
             Effect::RequestVotes { epoch, last, pre_vote, to } => {
-                self.request_votes((epoch, last, pre_vote), &to, ctx);
+                self.request_votes(epoch, last, pre_vote, &to, ctx);
             }
             Effect::BeginEpoch { epoch, to } => self.begin_epoch(epoch, &to, ctx),
             Effect::EndEpoch { epoch, to } => self.end_epoch(epoch, &to, ctx),
@@ -353,6 +368,7 @@ impl QuorumActor {
         Ok(())
     }
 
+    /// Announces a new leader or epoch to the handles, the waiting fetches and the subscribers.
     fn publish(&mut self, leader: LeaderAndEpoch, ctx: &mut Context<Self>) {
         let id = leader.leader_id.map_or("none".to_owned(), |id| id.to_string());
         tracing::info!(leader = %id, epoch = leader.epoch, "the metadata quorum's leader or epoch has changed");
@@ -361,6 +377,7 @@ impl QuorumActor {
         if leader.leader_id.is_some() {
             self.quorum.metrics().count_leader();
         }
+
         self.quorum.0.leader.store(Arc::new(leader));
         self.quorum.0.presence.forget();
         if let Some(core) = &mut self.core {
@@ -369,13 +386,14 @@ impl QuorumActor {
             }
             core.store.log().view().waiters().wake_all();
         }
-        self.tell(ctx);
+        self.deliver_events(ctx);
     }
 
     /// Publishes the voters if they have changed, and wakes waiting fetches: a voter's fetch is answered sooner than an
     /// observer's.
     fn publish_voters(&self) {
-        let (Some(core), shared) = (&self.core, &self.quorum.0) else { return };
+        let Some(core) = &self.core else { return };
+        let shared = &self.quorum.0;
         if !Arc::ptr_eq(&shared.voters.load(), core.machine.voters()) {
             shared.voters.store(Arc::clone(core.machine.voters()));
             core.store.log().view().waiters().wake_all();
@@ -386,9 +404,11 @@ impl QuorumActor {
         }
     }
 
+    /// Truncates the log at `to`, and syncs it. Reopens the files if a snapshot had to go too.
     fn truncate(&mut self, to: Offset, now: Millis, ctx: &mut Context<Self>) -> Result<(), Error> {
         let Some(core) = self.core.as_mut() else { return Ok(()) };
-        if core.truncate(to, now)? {
+        let has_deleted_snapshots = core.truncate(to, now)?;
+        if has_deleted_snapshots {
             tracing::warn!(
                 to,
                 "the leader has lost metadata that a local snapshot contains; discarding the snapshot"
@@ -409,25 +429,28 @@ impl QuorumActor {
     }
 
     /// Sets a timer for the Raft state machine's next deadline. An early tick is harmless.
-    fn wake(&mut self, ctx: &mut Context<Self>) {
-        let Some(at) = self.core.as_ref().and_then(|core| core.machine.next_wake()) else { return };
-        if self.wake.as_ref().is_some_and(|(due, _)| *due <= at) {
+    fn schedule_tick(&mut self, ctx: &mut Context<Self>) {
+        let Some(deadline) = self.core.as_ref().and_then(|core| core.machine.next_wake()) else {
+            return;
+        };
+        if self.wake.as_ref().is_some_and(|(due, _)| *due <= deadline) {
             return;
         }
         if let Some((_, handle)) = self.wake.take() {
             ctx.cancel_future(handle);
         }
-        let wait_ms = at - self.spec.clock.monotonic();
+
+        let wait_ms = deadline - self.spec.clock.monotonic();
         let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
         let handle = ctx.run_later(wait, move |actor, ctx| {
             // Actix may still run a cancelled timer. It would begin a second chain of ticks, which never ends.
-            if actor.wake.take_if(|(due, _)| *due == at).is_none() {
+            if actor.wake.take_if(|(due, _)| *due == deadline).is_none() {
                 return;
             }
             actor.resign_if_stalled(ctx);
             actor.step(Event::Tick, ctx);
         });
-        self.wake = Some((at, handle));
+        self.wake = Some((deadline, handle));
     }
 }
 
@@ -450,6 +473,7 @@ impl Handler<Flush> for QuorumActor {
 impl Handler<Propose> for QuorumActor {
     type Result = ();
 
+    /// Encodes the proposed records and passes the proposal to the machine, or refuses it at once.
     fn handle(&mut self, propose: Propose, ctx: &mut Context<Self>) {
         let Propose { epoch, first, batches, answer } = propose;
         let encoded: Result<Vec<_>, _> =
@@ -481,7 +505,7 @@ impl Handler<Subscribed> for QuorumActor {
 
     fn handle(&mut self, _: Subscribed, ctx: &mut Context<Self>) {
         self.resubscribe();
-        self.tell(ctx);
+        self.deliver_events(ctx);
     }
 }
 
@@ -504,6 +528,7 @@ impl Handler<Stop> for QuorumActor {
         {
             tracing::warn!(%error, "cannot close the metadata log cleanly");
         }
+
         if self.unacknowledged_resignations == 0 {
             return ctx.stop();
         }

@@ -8,7 +8,7 @@ use crate::actor::QuorumActor;
 use crate::subscriber::{DeliveryOutcome, Subscriber};
 
 /// The retry delay for a subscriber whose mailbox was full.
-const TELL_AGAIN: Duration = Duration::from_millis(5);
+const DELIVERY_RETRY: Duration = Duration::from_millis(5);
 
 impl QuorumActor {
     /// Picks up new and restarted subscriptions.
@@ -16,8 +16,8 @@ impl QuorumActor {
         let wanted = self.quorum.0.subscriptions.lock().clone();
         self.subscribers.retain(|name, _| wanted.contains_key(name));
         for (name, subscription) in wanted {
-            let known = self.subscribers.get(&name).map(|subscriber| subscriber.incarnation);
-            if known != Some(subscription.incarnation) {
+            let incarnation = self.subscribers.get(&name).map(|subscriber| subscriber.incarnation);
+            if incarnation != Some(subscription.incarnation) {
                 self.subscribers
                     .insert(name, Subscriber::new(subscription.port, subscription.incarnation));
             }
@@ -29,21 +29,24 @@ impl QuorumActor {
         self.subscribers.values_mut().for_each(Subscriber::restart);
     }
 
-    pub(crate) fn tell(&mut self, ctx: &mut Context<Self>) {
+    /// Delivers the outstanding events to all subscribers, and schedules a retry if one of them
+    /// could not take everything.
+    pub(crate) fn deliver_events(&mut self, ctx: &mut Context<Self>) {
         let Some(core) = self.core.as_mut() else { return };
-        let mut again = false;
+        let mut needs_retry = false;
         for subscriber in self.subscribers.values_mut() {
-            match subscriber.tell(core) {
-                Ok(told) => again |= told == DeliveryOutcome::Again,
+            match subscriber.deliver_events(core) {
+                Ok(outcome) => needs_retry |= outcome == DeliveryOutcome::Again,
                 Err(error) => return self.fail(&error, ctx),
             }
         }
-        core.forget_told(self.subscribers.values());
-        if again && !self.tell_due {
-            self.tell_due = true;
-            ctx.run_later(TELL_AGAIN, |actor, ctx| {
-                actor.tell_due = false;
-                actor.tell(ctx);
+        core.trim_caches(self.subscribers.values());
+
+        if needs_retry && !self.is_delivery_scheduled {
+            self.is_delivery_scheduled = true;
+            ctx.run_later(DELIVERY_RETRY, |actor, ctx| {
+                actor.is_delivery_scheduled = false;
+                actor.deliver_events(ctx);
             });
         }
     }

@@ -4,7 +4,6 @@
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 
-use crate::actor::core::Core;
 use crate::actor::{Flush, QuorumActor, SHORTAGE_RETRY};
 use crate::machine::step::Event;
 use crate::quorum_state::ElectionState;
@@ -48,6 +47,7 @@ impl QuorumActor {
         }
     }
 
+    /// Writes the pending batches, and starts their sync. Retries later on a full disk.
     pub(crate) fn write_and_sync(&mut self, ctx: &mut Context<Self>) -> Result<(), Error> {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return Ok(()) };
@@ -65,15 +65,19 @@ impl QuorumActor {
     fn flush_later(&mut self, error: &Error, ctx: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
         // Log the stall once, not at each retry.
-        if now - *self.stalled_since.get_or_insert(now) < SHORTAGE_RETRY.as_millis() as Millis {
+        let stalled_since = *self.stalled_since.get_or_insert(now);
+        if now - stalled_since < SHORTAGE_RETRY.as_millis() as Millis {
             tracing::warn!(%error, "cannot write the metadata log: out of disk space, file descriptors or memory; retrying");
         }
         self.flush_due = true;
         ctx.run_later(SHORTAGE_RETRY, Self::flush);
     }
 
-    /// Writes the election state. Only a vote, also one for itself, must be durable at once: if it cannot be written,
-    /// the node restarts from the last durable state. Any other change is retried later if the disk is full.
+    /// Writes the election state, and syncs it.
+    ///
+    /// A new vote, or this node's own leadership, must be durable before any message is sent. If
+    /// the disk is too full for that, the node reopens its files and goes on from the last durable
+    /// state; a sole voter fails. The write of any other change is retried later.
     pub(crate) fn write_state(
         &mut self,
         state: ElectionState,
@@ -83,18 +87,20 @@ impl QuorumActor {
             ctx.cancel_future(earlier);
         }
         let Some(core) = self.core.as_mut() else { return Ok(()) };
+
         let machine = &core.machine;
-        let known = core.durable;
-        let votes =
-            state.voted.is_some() && (state.epoch, state.voted) != (known.epoch, known.voted);
-        let binds = votes || state.leader_id == Some(machine.me().id);
+        let durable = core.durable;
+        let is_new_vote =
+            state.voted.is_some() && (state.epoch, state.voted) != (durable.epoch, durable.voted);
+        let is_binding = is_new_vote || state.leader_id == Some(machine.me().id);
         let written = if faults::is_planted("vote-not-synced") {
             Ok(())
         } else {
             core.store.write_state(state, machine.history())
         };
+
         match written {
-            Err(error) if error.is_shortage() && !binds => {
+            Err(error) if error.is_shortage() && !is_binding => {
                 tracing::warn!(%error, "cannot write the election state: out of disk space, file descriptors or memory; retrying");
                 let retry = ctx.run_later(SHORTAGE_RETRY, move |actor, ctx| {
                     // Actix may still run a cancelled timer, and an old state must not replace a vote.
@@ -121,7 +127,8 @@ impl QuorumActor {
         }
     }
 
-    /// Syncs the written records on the blocking pool.
+    /// Starts a sync of the written records on the blocking pool, if any need it. When it ends, the
+    /// machine gets `Event::Synced`.
     pub(crate) fn sync(&mut self, ctx: &mut Context<Self>) -> Result<(), Error> {
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         let Some(task) = core.store.prepare_flush()? else {
@@ -131,10 +138,13 @@ impl QuorumActor {
             }
             return Ok(());
         };
+
         if let Some(file) = core.store.committed_due(self.spec.clock.monotonic()) {
-            // If this fails, a power failure brings an earlier offset back, which is true as well.
+            // If this sync of `quorum-committed` fails, a power failure brings back an earlier
+            // offset, which is committed too.
             drop(vltava_runtime::blocking::spawn_blocking(move || file.fdatasync()));
         }
+
         self.syncing = true;
         self.stalled_since.get_or_insert(self.spec.clock.monotonic());
         #[cfg(debug_assertions)]
@@ -144,6 +154,7 @@ impl QuorumActor {
             faults::pass("sync", &name);
             task.run().map(|()| task)
         });
+
         ctx.spawn(running.into_actor(self).map(|ran, actor: &mut Self, ctx| {
             actor.syncing = false;
             let synced = ran.unwrap_or_else(|error| Err(Error::Io(std::io::Error::other(error))));
@@ -159,17 +170,20 @@ impl QuorumActor {
                     // synced.
                     let end = core.store.log().recovery_point();
                     actor.step(Event::Synced { end }, ctx);
-                    let has_more = |core: &Core| {
-                        core.has_unwritten()
-                            || core.store.log().recovery_point() < core.store.log().log_end_offset()
-                    };
-                    if actor.core.as_ref().is_some_and(has_more) {
+                    if actor.has_unsynced_records() {
                         actor.flush_soon(ctx);
                     }
                 }
             }
         }));
         Ok(())
+    }
+
+    /// Whether records wait to be written, or to be synced.
+    fn has_unsynced_records(&self) -> bool {
+        let Some(core) = &self.core else { return false };
+        let log = core.store.log();
+        core.has_unwritten() || log.recovery_point() < log.log_end_offset()
     }
 }
 

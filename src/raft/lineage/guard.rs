@@ -2,9 +2,10 @@
 //! node whose lineage conflicts with this one's. So neither side can harm the other, and a node follows again as soon
 //! as a leader of its own history answers. Until then it has an *objection*, which it stores and reports.
 //!
-//! A copy of a volume has the right history, and the addresses of its original's voters. A node whose settings lead to
-//! none of those is *displaced*: it talks only to its configured controllers, until one that is not displaced answers,
-//! or its own stored address turns out to lead to itself.
+//! A copied volume has the right history, but stores the addresses of the original cluster's
+//! voters. A node whose settings name none of these addresses is *displaced*. It talks only to its
+//! configured controllers, until a controller that is not displaced answers, or a probe shows that
+//! its own stored address still leads to itself.
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,9 +31,10 @@ use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
 const REMEDY: &str = "`vltava storage recover` (docs/recovery.md)";
-/// How long a refused node is reported after its last fetch.
+/// How long a node of another history is reported as a problem after its last fetch.
 const STRANGER_MEMORY: Duration = Duration::from_secs(10);
-/// After how many fetch timeouts a leader of an earlier epoch would have resigned, were it only cut off.
+/// How many fetch timeouts a leader of an older epoch is tolerated. By then a leader that was
+/// merely cut off from its quorum would have resigned.
 const STALE_TIMEOUTS: Millis = 3;
 
 /// The state that handlers of requests share with the actor.
@@ -48,18 +50,19 @@ pub(crate) struct Guard {
     rivals: Mutex<Option<String>>,
 }
 
+/// What is known about a node that seems to run on a moved or copied volume.
 #[derive(Clone)]
 struct Displaced {
-    /// The stored addresses of the voters.
+    /// The stored addresses of the voters, joined for the operator's message.
     voters: String,
     /// This node's own stored address, and the bytes by which it knows its probe.
     probe: Option<(Address, [u8; 8])>,
 }
 
 /// A candidate or a leader of another history has sent a request. The histories differ at this offset.
-struct Met(Offset);
+struct ConflictSeen(Offset);
 
-vltava_runtime::without_reply!(Met);
+vltava_runtime::without_reply!(ConflictSeen);
 
 /// The reason why a node does not follow its controllers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,15 +111,19 @@ impl Quorum {
         ))
     }
 
-    /// The problem of a controller at which a node of another history fetches.
+    /// The message for the operator, if a node of another history has lately fetched from this
+    /// controller.
     pub fn stranger(&self) -> Option<String> {
-        let (id, at) = (*self.0.guard.stranger.lock())?;
-        (at.elapsed() < STRANGER_MEMORY).then(|| {
-            format!("node {id} has another history of the metadata, and does not follow this controller: see {REMEDY}")
-        })
+        let (id, fetched_at) = (*self.0.guard.stranger.lock())?;
+        if fetched_at.elapsed() >= STRANGER_MEMORY {
+            return None;
+        }
+        Some(format!(
+            "node {id} has another history of the metadata, and does not follow this controller: see {REMEDY}"
+        ))
     }
 
-    /// The problem of a leader that has found another quorum of its cluster.
+    /// The message for the operator, if this leader has found a second quorum of its cluster.
     pub fn rivals(&self) -> Option<String> {
         self.0.guard.rivals.lock().clone()
     }
@@ -126,9 +133,10 @@ impl Quorum {
         *self.0.guard.rivals.lock() = problem;
     }
 
-    /// Notes a fetch by a node of another cluster, if it has metadata, and no leader of its own.
+    /// Notes a fetch by node `id`, which has another cluster id. It is reported as a problem only
+    /// if it has committed metadata, and says that it finds no leader to follow.
     pub fn note_other_cluster(&self, tags: &UnknownTags, id: NodeId) {
-        let has_metadata = Lineage::of_tags(tags).is_some_and(|its| its.committed > 0);
+        let has_metadata = Lineage::from_tags(tags).is_some_and(|lineage| lineage.committed > 0);
         if has_metadata && tags.get(tag::OBJECTION).is_some() {
             self.note_stranger(id);
         }
@@ -142,24 +150,32 @@ impl Quorum {
         self.0.guard.displaced.lock().is_some()
     }
 
-    /// Whether this node keeps out of elections. Voters that a recovery has left behind could form a second quorum.
-    /// One that has given up its log would vote for any candidate.
+    /// Whether this node keeps out of elections. Voters that a recovery has left behind could form
+    /// a second quorum, and a voter that has given up its log would vote for any candidate.
     pub(crate) fn abstains(&self) -> bool {
         let is_left_behind = |why: &Objection| !matches!(why, Objection::Differs(_));
         self.is_displaced() || self.0.guard.objection.lock().as_ref().is_some_and(is_left_behind)
     }
 
-    /// Checks the tagged fields of a fetch by `fetcher`, or else of an election's request.
+    /// Checks the lineage in a request's tagged fields against this node's. `fetcher` is the sender
+    /// of a fetch, and `None` for a request of the election protocol.
     ///
     /// Errors: `INCONSISTENT_CLUSTER_ID` for another history; `BROKER_NOT_AVAILABLE` if this node cannot take part.
     pub fn admit(&self, tags: &UnknownTags, fetcher: Option<NodeId>) -> Result<(), ErrorCode> {
         let guard = &self.0.guard;
-        let is_own = |(_, bytes): &(Address, [u8; 8])| tags.get(tag::PROBE) == Some(bytes);
-        guard.displaced.lock().take_if(|displaced| displaced.probe.as_ref().is_some_and(is_own));
-        let (own, its) = (guard.lineage.load(), Lineage::of_tags(tags));
-        if self.abstains() || (own.is_none() && its.is_some()) {
+
+        // If this node's own probe arrives, its stored address leads here: it is not displaced.
+        guard.displaced.lock().take_if(|displaced| {
+            displaced.probe.as_ref().is_some_and(|(_, bytes)| tags.get(tag::PROBE) == Some(bytes))
+        });
+
+        let ours = guard.lineage.load();
+        let theirs = Lineage::from_tags(tags);
+        if self.abstains() || (ours.is_none() && theirs.is_some()) {
             return Err(ErrorCode::BrokerNotAvailable);
         }
+
+        // A fetcher is reported as a problem for as long as it says that it has an objection.
         if let Some(id) = fetcher
             && tags.get(tag::OBJECTION).is_some()
         {
@@ -167,26 +183,34 @@ impl Quorum {
         } else {
             guard.stranger.lock().take_if(|(id, _)| Some(*id) == fetcher);
         }
-        let Some(offset) = own.as_ref().zip(its).and_then(|(own, its)| own.conflict(&its)) else {
-            return Ok(());
-        };
+
+        let conflict = ours.as_ref().zip(theirs).and_then(|(ours, theirs)| ours.conflict(&theirs));
+        let Some(offset) = conflict else { return Ok(()) };
         match fetcher {
             Some(id) => self.note_stranger(id),
             // If the message is lost, the next request causes another.
-            None => drop(self.0.actor.try_send(Met(offset))),
+            None => drop(self.0.actor.try_send(ConflictSeen(offset))),
         }
         Err(ErrorCode::InconsistentClusterId)
     }
 
-    /// The tagged fields of the response to a fetch with the fields `asked`. A refusal and a snapshot need the whole
-    /// lineage.
-    pub fn lineage_for(&self, asked: &UnknownTags, is_whole: bool) -> UnknownTags {
-        asked.get(tag::LINEAGE).map(|_| self.lineage_tags(is_whole)).unwrap_or_default()
+    /// The tagged fields for the response to a fetch, whose own tagged fields are `request_tags`.
+    /// Only a fetcher that has sent a lineage gets one. A refusal and a snapshot need the whole
+    /// lineage; for other responses the brief form is enough.
+    pub fn lineage_for(&self, request_tags: &UnknownTags, is_whole: bool) -> UnknownTags {
+        if request_tags.get(tag::LINEAGE).is_none() {
+            return UnknownTags::default();
+        }
+        self.lineage_tags(is_whole)
     }
 
+    /// This node's lineage as tagged fields, whole or brief. Empty until the log is open.
     pub(crate) fn lineage_tags(&self, is_whole: bool) -> UnknownTags {
-        let tags = |own: &Lineage| if is_whole { own.to_tags() } else { own.brief().to_tags() };
-        self.0.guard.lineage.load().as_deref().map(tags).unwrap_or_default()
+        match self.0.guard.lineage.load().as_deref() {
+            Some(lineage) if is_whole => lineage.to_tags(),
+            Some(lineage) => lineage.brief().to_tags(),
+            None => UnknownTags::default(),
+        }
     }
 
     /// The tagged fields of this node's fetches.
@@ -206,77 +230,95 @@ impl Quorum {
     }
 }
 
-impl Handler<Met> for QuorumActor {
+impl Handler<ConflictSeen> for QuorumActor {
     type Result = ();
 
-    fn handle(&mut self, Met(offset): Met, _: &mut Context<Self>) {
+    fn handle(&mut self, ConflictSeen(offset): ConflictSeen, _: &mut Context<Self>) {
         if !self.quorum.hears_leader() {
-            self.object(differs_at(offset));
+            self.raise_objection(differs_at(offset));
         }
     }
 }
 
 impl QuorumActor {
     /// The addresses of controllers in this node's settings.
-    pub(crate) fn configured(&self) -> Vec<Address> {
+    pub(crate) fn configured_controllers(&self) -> Vec<Address> {
         let fixed = self
             .spec
             .fixed_voters
             .iter()
             .flat_map(|voters| voters.iter())
             .flat_map(|voter| &voter.endpoints)
-            .map(|at| (at.host.clone(), at.port));
+            .map(|endpoint| (endpoint.host.clone(), endpoint.port));
         fixed.chain(self.spec.bootstrap_servers.iter().cloned()).collect()
     }
 
-    /// Takes up the stored objection, and finds out whether this node is displaced. Called when the log is opened.
+    /// Loads the stored objection, and finds out whether this node is displaced. Called when the
+    /// log is opened.
     pub(crate) fn begin_guarding(&self, ctx: &mut Context<Self>) {
-        let (Some(core), guard) = (&self.core, &self.quorum.0.guard) else { return };
+        let Some(core) = &self.core else { return };
+        let guard = &self.quorum.0.guard;
         let ledger = core.store.ledger();
         guard.objection.lock().clone_from(&ledger.stored.objection);
         *guard.displaced.lock() = self.displacement();
         self.quorum.publish_lineage(&ledger.lineage);
         if self.quorum.objection().is_some() {
-            // The first answer of a controller may settle it.
+            // Log it only after a while: the first answer of a controller may remove the objection.
             let wait = Duration::from_millis(self.spec.fetch_timeout_ms.unsigned_abs());
             ctx.run_later(wait, |actor, _| actor.log_objection());
         }
     }
 
+    /// Returns `Some` if this node seems to run on a moved or copied volume: its settings name none
+    /// of the stored voters' addresses, and have changed since the volume was last used.
     fn displacement(&self) -> Option<Displaced> {
         let core = self.core.as_ref()?;
-        let configured = self.configured();
+        let configured = self.configured_controllers();
         let voters = core.machine.voters();
         let me = self.spec.me;
-        let mut stored = voters.iter().flat_map(|voter| &voter.endpoints);
-        let is_named = stored.any(|at| configured.contains(&(at.host.clone(), at.port)));
-        if is_named || configured.is_empty() || voters.is_empty() || voters.is_only(me) {
+        let names_stored_voter = voters
+            .iter()
+            .flat_map(|voter| &voter.endpoints)
+            .any(|endpoint| configured.contains(&(endpoint.host.clone(), endpoint.port)));
+        if names_stored_voter || configured.is_empty() || voters.is_empty() || voters.is_only(me) {
             return None;
         }
+
         let listener = self.quorum.listener();
-        let own =
-            voters.get(me.id).filter(|_| voters.contains(me)).and_then(|own| own.at(listener));
-        let earlier = &core.store.ledger().stored.servers;
-        let has_moved = match own {
-            Some(own) => {
-                let now = core.machine.settings.voter();
-                !now.endpoints.contains(own)
-                    && voters.is_outdated_by(&now, self.spec.is_host_guessed)
-            }
-            // Unchanged settings may name an alias, or controllers that have all been replaced since.
-            None => !earlier.is_empty() && !earlier.iter().any(|one| configured.contains(one)),
+        let stored_endpoint = match voters.get(me.id) {
+            Some(voter) if voters.contains(me) => voter.at(listener),
+            _ => None,
         };
-        let all: Vec<_> = voters
+        let has_moved = match stored_endpoint {
+            // A voter has moved if its own address has changed.
+            Some(stored_endpoint) => {
+                let current = core.machine.settings.voter();
+                !current.endpoints.contains(stored_endpoint)
+                    && voters.is_outdated_by(&current, self.spec.is_host_guessed)
+            }
+            // Any other node has moved only if all its configured controllers are new. Unchanged
+            // settings may name an alias, or controllers that have all been replaced since.
+            None => {
+                let earlier = &core.store.ledger().stored.servers;
+                !earlier.is_empty() && !earlier.iter().any(|server| configured.contains(server))
+            }
+        };
+        if !has_moved {
+            return None;
+        }
+
+        let addresses: Vec<_> = voters
             .iter()
             .filter_map(|voter| voter.at(listener))
-            .map(|at| host_port(&at.host, at.port))
+            .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .collect();
-        let probe = own.map(|at| ((at.host.clone(), at.port), self.spec.seed.to_be_bytes()));
-        has_moved.then(|| Displaced { voters: all.join(", "), probe })
+        let probe = stored_endpoint
+            .map(|endpoint| ((endpoint.host.clone(), endpoint.port), self.spec.seed.to_be_bytes()));
+        Some(Displaced { voters: addresses.join(", "), probe })
     }
 
-    /// Sends a displaced voter's probe to its stored address, one at a time. It asks for nothing, so another node only
-    /// refuses it.
+    /// If this voter is displaced, sends a probe to its own stored address, at most once per
+    /// request timeout. The probe is an empty fetch, so any other node just refuses it.
     pub(crate) fn probe(&mut self, ctx: &mut Context<Self>) {
         let displaced = self.quorum.0.guard.displaced.lock().clone();
         let Some((to, bytes)) = displaced.and_then(|displaced| displaced.probe) else { return };
@@ -291,38 +333,47 @@ impl QuorumActor {
         ctx.spawn(async move { drop(answer.await) }.into_actor(self));
     }
 
-    /// The objection to a node with the lineage `its`, if there is one.
-    pub(crate) fn judge_lineage(&self, its: &Lineage) -> Result<Option<Objection>, Error> {
+    /// Returns the reason not to follow a node with the lineage `theirs`: the histories conflict,
+    /// or that node was recovered without changes that this node has.
+    pub(crate) fn check_lineage(&self, theirs: &Lineage) -> Result<Option<Objection>, Error> {
         let Some(core) = &self.core else { return Ok(None) };
-        let own = &core.store.ledger().lineage;
-        if let Some(offset) = own.conflict(its) {
+        let ours = &core.store.ledger().lineage;
+        if let Some(offset) = ours.conflict(theirs) {
             return Ok(Some(differs_at(offset)));
         }
-        let Some((end, epoch)) = its.recovery_after(own) else { return Ok(None) };
+        let Some((end, epoch)) = theirs.recovery_after(ours) else { return Ok(None) };
         Ok(has_changes(&core.store, end, epoch)?.then_some(Objection::Recovered(end)))
     }
 
-    /// The objection to a response by its numbers alone, which Kafka's controllers send too.
-    pub(crate) fn judge_answer(&mut self, fetched: &Fetched) -> Option<Objection> {
+    /// Returns the reason not to follow a fetch response, judged by its epochs and offsets alone.
+    /// This also works with Kafka's controllers, which send no lineage.
+    pub(crate) fn check_response(&mut self, fetched: &Fetched) -> Option<Objection> {
         if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
             return None;
         }
         let core = self.core.as_ref()?;
         let epoch = fetched.leader.epoch;
-        let own = core.machine.shape().last_epoch();
-        if fetched.leader.leader_id.is_some() && epoch < own {
+        let own_epoch = core.machine.shape().last_epoch();
+        if fetched.leader.leader_id.is_some() && epoch < own_epoch {
             let now = self.spec.clock.monotonic();
             let since = *self.following.stale_since.get_or_insert(now);
-            return (now - since > STALE_TIMEOUTS * self.spec.fetch_timeout_ms).then(|| {
-                Objection::Differs(format!("the controllers have older metadata: their epoch is {epoch}, and this node's is {own}"))
-            });
+            if now - since <= STALE_TIMEOUTS * self.spec.fetch_timeout_ms {
+                return None;
+            }
+            return Some(Objection::Differs(format!(
+                "the controllers have older metadata: their epoch is {epoch}, and this node's is {own_epoch}"
+            )));
         }
-        let kept = core.machine.kept_by(fetched)?;
-        let committed = core.machine.high_watermark().unwrap_or(0);
-        (kept < committed.max(core.store.ledger().lineage.committed)).then(|| differs_at(kept))
+
+        // No leader of this history would make the node give up committed records.
+        let kept = core.machine.retained_offset(fetched)?;
+        let high_watermark = core.machine.high_watermark().unwrap_or(0);
+        let committed = high_watermark.max(core.store.ledger().lineage.committed);
+        if kept < committed { Some(differs_at(kept)) } else { None }
     }
 
-    /// Notes a response without an objection. A controller that has never known a leader vouches for nothing.
+    /// Notes a response that has passed the checks. It ends a displacement, unless the controller
+    /// has never known a leader. If it comes from the current leader, it also ends an objection.
     pub(crate) fn accept_answer(&mut self, fetched: &Fetched) {
         if fetched.leader.epoch > 0 {
             self.quorum.0.guard.displaced.lock().take();
@@ -332,12 +383,16 @@ impl QuorumActor {
         }
     }
 
-    /// Stores and reports an objection, unless it is known.
-    pub(crate) fn object(&mut self, why: Objection) {
+    /// Stores and logs an objection, unless it repeats an earlier one.
+    pub(crate) fn raise_objection(&mut self, why: Objection) {
         // No other objection may let a voter that was left behind stand again.
         let is_final = self.quorum.abstains() && !self.quorum.is_displaced();
-        let Some(core) = self.core.as_mut().filter(|_| !is_final) else { return };
-        if self.following.is_new_complaint(&why.to_string())
+        if is_final {
+            return;
+        }
+        let Some(core) = self.core.as_mut() else { return };
+
+        if self.following.note_failure(&why.to_string())
             || core.store.ledger().stored.objection.is_none()
         {
             core.store.change_history(|stored| stored.objection = Some(why.clone()));
@@ -352,26 +407,31 @@ impl QuorumActor {
         }
     }
 
-    /// This node leads, or a leader of its own history has answered.
+    /// Drops the objection, because this node leads, or a leader of its own history has answered.
+    /// Also stores the configured controllers, with which a later start can detect a displacement.
     pub(crate) fn withdraw_objection(&mut self) {
-        let servers = self.configured();
+        let servers = self.configured_controllers();
         let Some(core) = self.core.as_mut() else { return };
         self.following.stale_since = None;
         let had_objection = self.quorum.0.guard.objection.lock().take().is_some();
         if had_objection {
             tracing::info!("the active controller has this node's history of the metadata");
         }
+
         let can_be_displaced = core.machine.history().kraft_version() > 0
             && !core.machine.voters().is_only(self.spec.me);
         if had_objection || (can_be_displaced && core.store.ledger().stored.servers != servers) {
-            core.store
-                .change_history(|stored| (stored.objection, stored.servers) = (None, servers));
+            core.store.change_history(|stored| {
+                stored.objection = None;
+                stored.servers = servers;
+            });
         }
     }
 }
 
-/// Whether the log has changes that a recovery lacks, whose copy ended at `from` in `epoch`. Records of earlier epochs
-/// after that were never committed.
+/// Whether the log has changes that a recovery has lost. The recovered copy ended at offset `from`
+/// in `epoch`. Records of earlier epochs after that offset were never committed, so they are
+/// ignored.
 fn has_changes(store: &Store, mut from: Offset, epoch: LeaderEpoch) -> Result<bool, Error> {
     if from < store.log().log_start_offset() {
         return Ok(true);
@@ -379,16 +439,17 @@ fn has_changes(store: &Store, mut from: Offset, epoch: LeaderEpoch) -> Result<bo
     let end = store.log().log_end_offset();
     while from < end {
         let batches = store.read(from, end)?;
-        let later = batches.iter().filter(|one| one.batch.epoch >= epoch);
-        if !later.flat_map(|one| &one.batch.records).all(is_superseded) {
+        let later = batches.iter().filter(|decoded| decoded.batch.epoch >= epoch);
+        if !later.flat_map(|decoded| &decoded.batch.records).all(is_superseded) {
             return Ok(true);
         }
-        from = batches.last().map_or(end, |one| one.batch.last + 1);
+        from = batches.last().map_or(end, |decoded| decoded.batch.last + 1);
     }
     Ok(false)
 }
 
-/// Whether a recovery loses nothing with this record: it skips the numbers, fences all brokers, and elects anew.
+/// Whether a recovery loses nothing by dropping this record. A recovery skips ahead in the ids and
+/// epochs, fences all brokers, and elects all leaders anew.
 fn is_superseded(record: &MetadataRecord) -> bool {
     match record {
         MetadataRecord::PartitionChange(change) => change.replicas.is_none(),

@@ -30,7 +30,7 @@ pub(crate) const HISTORY: &str = "quorum-history";
 const COMMITTED: &str = "quorum-committed";
 /// The least time between two syncs of `quorum-committed`.
 const SYNC_INTERVAL_MS: Millis = 1_000;
-/// The most uncommitted changes that are told apart. Further ones count as one.
+/// The most uncommitted changes that are tracked separately. Further changes extend the last entry.
 const CHANGES_MAX: usize = 1_024;
 /// A `NoOpRecord` as the only record of a batch.
 const NO_OP: [u8; 11] = [20, 0, 0, 0, 1, 8, 1, 20, 0, 0, 0];
@@ -48,10 +48,12 @@ pub(crate) struct Stored {
 impl Stored {
     pub(crate) fn write(&self, files: &dyn Files, dir: &Path) -> Result<(), Error> {
         let path = dir.join(HISTORY);
-        if let Some(bytes) = files.read(&path).ok().filter(|it| decode::<Self>(it).is_none()) {
+        if let Ok(bytes) = files.read(&path)
+            && decode::<Self>(&bytes).is_none()
+        {
             spare_unreadable(files, &path, &bytes).map_err(Error::io(path.display()))?;
         }
-        let written = replace(files, &path, seal(self).as_bytes(), Durability::All);
+        let written = replace(files, &path, encode(self).as_bytes(), Durability::All);
         written.map_err(Error::io(path.display()))
     }
 }
@@ -59,13 +61,15 @@ impl Stored {
 /// The contents of `quorum-committed`: an offset, with the epoch and the mark of the record before it.
 type Committed = (Offset, LeaderEpoch, Option<u32>);
 
-/// The padding makes each `quorum-committed` cover the one before.
-fn seal(value: &impl Serialize) -> String {
+/// Encodes `value` as a checksum, a space, and JSON. The JSON is padded, so that writing
+/// `quorum-committed` in place covers all of its previous text.
+fn encode(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).expect("numbers and texts can be written as JSON");
     format!("{:08x} {json:54}\n", checksum(json.as_bytes()))
 }
 
-fn unseal<T: DeserializeOwned>(files: &dyn Files, path: &Path) -> Result<Option<T>, Error> {
+/// Reads a file that [`encode`] has written. Returns `None` if it is missing or damaged.
+fn read_file<T: DeserializeOwned>(files: &dyn Files, path: &Path) -> Result<Option<T>, Error> {
     let bytes = match files.read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(Error::io(path.display()))?,
@@ -75,10 +79,11 @@ fn unseal<T: DeserializeOwned>(files: &dyn Files, path: &Path) -> Result<Option<
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let text = String::from_utf8_lossy(bytes);
-    let is_whole =
-        |(sum, json): &(&str, &str)| u32::from_str_radix(sum, 16) == Ok(checksum(json.as_bytes()));
-    let whole = text.trim_end().split_once(' ').filter(is_whole);
-    serde_json::from_str(whole?.1).ok()
+    let (sum, json) = text.trim_end().split_once(' ')?;
+    if u32::from_str_radix(sum, 16) != Ok(checksum(json.as_bytes())) {
+        return None;
+    }
+    serde_json::from_str(json).ok()
 }
 
 /// The lineage of a log, and the state of its files.
@@ -88,18 +93,22 @@ pub(crate) struct Ledger {
     pub(crate) stored: Stored,
     /// The offset in `quorum-committed` when it was read. A damaged log may end before it.
     pub(crate) promised: Offset,
-    /// The ends of the batches that change something, and are not known to be committed. An idle quorum writes only
-    /// others, and a leader that lacks those has lost nothing.
+    /// The end offsets of the batches that change something, and are not known to be committed. An
+    /// idle quorum writes only no-ops and changes of leader; a leader without those has lost
+    /// nothing.
     changes: VecDeque<Offset>,
+    /// `quorum-committed`, kept open once it has been written.
     file: Option<Arc<dyn File>>,
+    /// Whether `file` was written since its last sync.
     is_unsynced: bool,
+    /// The earliest time of the next sync of `file`.
     sync_at: Option<Millis>,
 }
 
 impl Ledger {
     /// Reads the lineage of the log in `dir`, whose latest snapshot is `latest`. Changes no file.
     pub(crate) fn read(files: &dyn Files, dir: &Path, latest: SnapshotId) -> Result<Self, Error> {
-        let committed: Option<Committed> = unseal(files, &dir.join(COMMITTED))?;
+        let committed: Option<Committed> = read_file(files, &dir.join(COMMITTED))?;
         let (promised, epoch, mark) = committed.unwrap_or_default();
         let mut ledger = Self { promised, ..Self::default() };
         scan(files, dir, |batch| {
@@ -108,23 +117,31 @@ impl Ledger {
                 ledger.changes.clear();
             }
         })?;
-        let mut found = std::mem::take(&mut ledger.lineage);
-        if latest.offset > 0 && found.before(latest.offset).is_none() {
-            found.spans.retain(|span| span.start >= latest.offset);
-            found.spans.insert(0, Span::of_snapshot(latest));
+
+        // Where the log lacks the snapshot's last record, the snapshot's id stands in for it.
+        let mut scanned = std::mem::take(&mut ledger.lineage);
+        if latest.offset > 0 && scanned.before(latest.offset).is_none() {
+            scanned.spans.retain(|span| span.start >= latest.offset);
+            scanned.spans.insert(0, Span::for_snapshot(latest));
         }
-        found.committed = latest.offset;
-        ledger.stored = unseal(files, &dir.join(HISTORY))?.unwrap_or_default();
+        scanned.committed = latest.offset;
+
+        // `quorum-history` adds the older epochs, unless the log is empty or contradicts it.
+        ledger.stored = read_file(files, &dir.join(HISTORY))?.unwrap_or_default();
         let stored = &mut ledger.stored.lineage;
-        if found.spans.is_empty() || stored.conflict(&found).is_some() {
+        if scanned.spans.is_empty() || stored.conflict(&scanned).is_some() {
             *stored = Lineage::default();
         }
         let mut lineage = stored.clone();
-        found.spans.into_iter().for_each(|span| lineage.push(span));
-        let is_its =
-            |span: &Span| span.epoch == epoch && span.mark.zip(mark).is_none_or(|(a, b)| a == b);
-        let holds = lineage.before(promised).is_some_and(is_its);
-        lineage.committed = latest.offset.max(if holds { promised } else { 0 });
+        for span in scanned.spans {
+            lineage.push(span);
+        }
+
+        // `quorum-committed` counts only if the log still has the record that it describes.
+        let has_promised_record = lineage.before(promised).is_some_and(|span| {
+            span.epoch == epoch && span.mark.zip(mark).is_none_or(|(a, b)| a == b)
+        });
+        lineage.committed = latest.offset.max(if has_promised_record { promised } else { 0 });
         Ok(Self { lineage, ..ledger })
     }
 
@@ -137,7 +154,7 @@ impl Ledger {
         }
     }
 
-    /// Takes in a batch that was written to the log.
+    /// Notes a batch that was written to the log.
     pub(crate) fn append(&mut self, batch: &Batch<'_>) {
         self.lineage.append(batch);
         let is_idle = batch.bytes().get(BatchHeader::SIZE..) == Some(&NO_OP)
@@ -154,21 +171,27 @@ impl Ledger {
         self.changes.retain(|change| *change <= end);
     }
 
-    /// Notes the high watermark. If the write fails, only a restart forgets it.
+    /// Writes the end of the last change below `high_watermark` to `quorum-committed`, without a
+    /// sync. If the write fails, the offset is still known until the next restart.
     pub(crate) fn commit(&mut self, files: &dyn Files, dir: &Path, high_watermark: Offset) {
         let count = self.changes.partition_point(|end| *end <= high_watermark);
         let Some(end) = self.changes.drain(..count).next_back() else { return };
         self.lineage.committed = self.lineage.committed.max(end);
+
         let Some(span) = self.lineage.before(end) else { return };
-        let text = seal(&(end, span.epoch, span.mark));
+        let text = encode(&(end, span.epoch, span.mark));
         let file = self.file.take().map_or_else(|| Self::create(files, dir), Ok);
         match file.and_then(|file| file.write_at(text.as_bytes(), 0).map(|()| file)) {
-            Ok(file) => (self.file, self.is_unsynced) = (Some(file), true),
+            Ok(file) => {
+                self.file = Some(file);
+                self.is_unsynced = true;
+            }
             Err(error) => tracing::debug!(%error, "cannot store the committed offset"),
         }
     }
 
-    /// `quorum-committed`, if it is time to sync it. `now` is monotonic.
+    /// Returns `quorum-committed` if it is time to sync it, which the caller must then do. `now` is
+    /// monotonic.
     pub(crate) fn take_due(&mut self, now: Millis) -> Option<Arc<dyn File>> {
         if !self.is_unsynced || self.sync_at.is_some_and(|at| now < at) {
             return None;
@@ -205,12 +228,15 @@ impl Ledger {
         }
     }
 
-    /// Goes on from a snapshot of the leader, whose lineage is `offered`.
+    /// Continues the lineage at the snapshot `id`, which has replaced the log. `offered` is the
+    /// lineage of the leader that sent it.
     pub(crate) fn restart_at(&mut self, id: SnapshotId, mut offered: Lineage) {
         self.truncate(self.lineage.committed);
         offered.truncate(id.offset);
-        let spans = offered.spans.into_iter().chain([Span::of_snapshot(id)]);
-        spans.for_each(|span| self.lineage.push(span));
+        for span in offered.spans {
+            self.lineage.push(span);
+        }
+        self.lineage.push(Span::for_snapshot(id));
     }
 }
 

@@ -1,5 +1,6 @@
-//! The history of a metadata log: which leader wrote which offsets. Tells two histories with one cluster id apart. Only
-//! values; `ledger` stores them, and `guard` compares them with those of other nodes.
+//! The *lineage* of a metadata log: which leader wrote which offsets. It shows whether two logs
+//! with the same cluster id have different histories. This file has only the values; `ledger`
+//! stores them, and `guard` compares them with those of other nodes.
 //!
 //! Raft names a record by its epoch and offset, and that holds only while a majority keeps its disks. Controllers that
 //! were formatted again, or put back from a copy, use the same numbers for other records. So each epoch also has a
@@ -30,8 +31,10 @@ const BYTES_MAX: usize = 128 * SPANS_MAX;
 pub(crate) struct Span {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) start: Offset,
+    /// The offset after the span's last record.
     pub(crate) end: Offset,
-    /// None if the epoch's beginning was not seen: then it may lie before `start`.
+    /// The checksum of the epoch's first batch. `None` if that batch was not seen: then the epoch
+    /// may have begun before `start`.
     pub(crate) mark: Option<u32>,
     /// Whether `storage recover` has skipped these offsets. Its copy ended at `start`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -39,16 +42,17 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// The last record of a snapshot.
-    pub(crate) const fn of_snapshot(id: SnapshotId) -> Self {
+    /// The span of a snapshot's last record, the only record whose epoch the snapshot's id tells.
+    pub(crate) const fn for_snapshot(id: SnapshotId) -> Self {
         let SnapshotId { offset: end, epoch } = id;
         Self { epoch, start: end - 1, end, mark: None, is_recovery: false }
     }
 
-    /// Whether `other`, of the same epoch, is from another election.
+    /// Whether `other`, which has the same epoch, stems from another election: it starts before
+    /// this epoch began, or has a different mark.
     fn excludes(&self, other: &Self) -> bool {
-        let is_other = |mark| other.start < self.start || other.mark.is_some_and(|its| its != mark);
-        self.mark.is_some_and(is_other)
+        let Some(mark) = self.mark else { return false };
+        other.start < self.start || other.mark.is_some_and(|other_mark| other_mark != mark)
     }
 }
 
@@ -63,11 +67,13 @@ pub(crate) struct Lineage {
 
 /// Whether a batch begins an epoch.
 fn is_leader_change(batch: &Batch<'_>) -> bool {
-    let first = || {
-        let payload = batch.payload(batch.bytes().len()).ok()?;
-        ControlType::parse(payload.records().next()?.ok()?.key).ok()
-    };
-    batch.header().is_control() && first() == Some(ControlType::LeaderChange)
+    batch.header().is_control() && first_control_type(batch) == Some(ControlType::LeaderChange)
+}
+
+fn first_control_type(batch: &Batch<'_>) -> Option<ControlType> {
+    let payload = batch.payload(batch.bytes().len()).ok()?;
+    let record = payload.records().next()?.ok()?;
+    ControlType::parse(record.key).ok()
 }
 
 impl Lineage {
@@ -76,7 +82,7 @@ impl Lineage {
         self.spans.last().map_or(0, |span| span.end)
     }
 
-    /// Takes in the next batch of the log.
+    /// Extends the lineage by the next batch of the log.
     pub(crate) fn append(&mut self, batch: &Batch<'_>) {
         let header = batch.header();
         let start = header.base_offset;
@@ -86,7 +92,8 @@ impl Lineage {
         self.push(Span { epoch, start, end, mark, is_recovery: false });
     }
 
-    /// Makes `span` the end of the history.
+    /// Makes `span` the end of the history, and drops the spans that it replaces. A span without a
+    /// mark only extends the last span, if that has the same epoch.
     pub(crate) fn push(&mut self, span: Span) {
         let is_replaced = |last: &mut Span| last.epoch > span.epoch || last.start > span.start;
         while self.spans.pop_if(is_replaced).is_some() {}
@@ -98,6 +105,8 @@ impl Lineage {
                 self.spans.push(span);
             }
         }
+
+        // Forget the oldest span that is neither the first nor a recovery.
         if self.spans.len() > SPANS_MAX {
             let mut older = self.spans.iter().take(SPANS_MAX / 2).skip(1);
             let oldest = older.position(|span| !span.is_recovery).unwrap_or(0);
@@ -108,7 +117,9 @@ impl Lineage {
     /// Forgets the offsets from `end` on.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.spans.retain(|span| span.start < end);
-        self.spans.iter_mut().for_each(|span| span.end = span.end.min(end));
+        for span in &mut self.spans {
+            span.end = span.end.min(end);
+        }
     }
 
     /// The span of the record before `end`.
@@ -116,43 +127,53 @@ impl Lineage {
         self.spans.iter().rfind(|span| span.start < end && end <= span.end)
     }
 
-    /// An offset at which the two cannot be one history. Logs that only lag, or have uncommitted ends, have none.
+    /// Returns an offset at which the two lineages contradict each other. `None` if one log merely
+    /// lags behind the other, or has an uncommitted end.
     pub(crate) fn conflict(&self, other: &Self) -> Option<Offset> {
-        self.overrules(other).into_iter().chain(other.overrules(self)).min()
+        self.first_contradicted(other).into_iter().chain(other.first_contradicted(self)).min()
     }
 
-    /// The first epoch here that `other` knows from another election, or that was committed where `other` has committed
-    /// an earlier one.
-    fn overrules(&self, other: &Self) -> Option<Offset> {
-        let is_overruled = |own: &Span, its: &Span| match own.epoch.cmp(&its.epoch) {
+    /// Returns the start of the first span here that `other` contradicts: `other` knows its epoch
+    /// from another election, or has committed an earlier epoch at the same offsets.
+    fn first_contradicted(&self, other: &Self) -> Option<Offset> {
+        let contradicts = |ours: &Span, theirs: &Span| match ours.epoch.cmp(&theirs.epoch) {
+            // `conflict` finds this case when it swaps the two sides.
             std::cmp::Ordering::Less => false,
-            std::cmp::Ordering::Equal => own.excludes(its),
+            std::cmp::Ordering::Equal => ours.excludes(theirs),
             std::cmp::Ordering::Greater => {
-                let are_committed = own.start < self.committed && its.start < other.committed;
-                are_committed && !own.is_recovery && own.start < its.end.min(other.committed)
+                let are_committed = ours.start < self.committed && theirs.start < other.committed;
+                let overlaps = ours.start < theirs.end.min(other.committed);
+                are_committed && !ours.is_recovery && overlaps
             }
         };
-        let mut spans = self.spans.iter();
-        spans.find(|own| other.spans.iter().any(|its| is_overruled(own, its))).map(|own| own.start)
+        self.spans
+            .iter()
+            .find(|ours| other.spans.iter().any(|theirs| contradicts(ours, theirs)))
+            .map(|ours| ours.start)
     }
 
-    /// The first recovery here that a log of the history `other` has not taken part in, as the offset and the epoch at
-    /// which its copy ended.
+    /// Finds the first recovery in this lineage that happened after the last epoch of `other`.
+    /// Returns the offset and the epoch at which the recovered copy ended.
     pub(crate) fn recovery_after(&self, other: &Self) -> Option<(Offset, LeaderEpoch)> {
         let epoch = other.spans.last()?.epoch;
         let start = self.spans.iter().find(|span| span.is_recovery && span.epoch > epoch)?.start;
         Some((start, self.before(start).map_or(0, |span| span.epoch)))
     }
 
-    /// The spans that go with each fetch. The node that is ahead checks them against all of its own.
+    /// The short form that is sent with each fetch: the first and last span, the span of the
+    /// committed offset, and each recovery with the span before it. The node that is ahead checks
+    /// these against all of its own spans.
     pub(crate) fn brief(&self) -> Self {
-        let is_telling = |&(at, span): &(usize, &Span)| {
-            let next = self.spans.get(at + 1);
+        let mut spans = Vec::new();
+        for (index, span) in self.spans.iter().enumerate() {
             let has_committed = span.start < self.committed && self.committed <= span.end;
-            at == 0 || has_committed || span.is_recovery || next.is_none_or(|next| next.is_recovery)
-        };
-        let spans = self.spans.iter().enumerate().filter(is_telling).map(|(_, span)| *span);
-        Self { spans: spans.collect(), committed: self.committed }
+            let is_last_or_before_recovery =
+                self.spans.get(index + 1).is_none_or(|next| next.is_recovery);
+            if index == 0 || has_committed || span.is_recovery || is_last_or_before_recovery {
+                spans.push(*span);
+            }
+        }
+        Self { spans, committed: self.committed }
     }
 
     /// The tagged fields of a message with this lineage.
@@ -163,7 +184,7 @@ impl Lineage {
     }
 
     /// The lineage in a message; none from Kafka's nodes and earlier releases.
-    pub(crate) fn of_tags(tags: &UnknownTags) -> Option<Self> {
+    pub(crate) fn from_tags(tags: &UnknownTags) -> Option<Self> {
         if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
             return None;
         }

@@ -41,8 +41,10 @@ enum Stage {
     Written(Offset),
 }
 
+/// The voter change that a leader has under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
+    /// The id of the request that began the change. Unlike `ticket`, it stays after the answer.
     id: u64,
     /// The id of the request for this voter change, until it is answered.
     ticket: Option<u64>,
@@ -54,6 +56,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
+    /// The effect that answers the change's request; `None` if it is already answered.
     fn answer(&mut self, outcome: Result<(), ApiError>) -> Option<Effect> {
         self.ticket.take().map(|ticket| Effect::Changed { ticket, outcome })
     }
@@ -83,6 +86,8 @@ impl Machine {
         }
     }
 
+    /// Validates a voter change, and makes it the leader's pending change. Returns the effect that
+    /// starts its first stage, or the answer if nothing needs to be written.
     fn begin_change(
         &mut self,
         ticket: u64,
@@ -101,36 +106,37 @@ impl Machine {
         {
             return Err(ErrorCode::InvalidRequest.into());
         }
+
         if level < DYNAMIC {
             return match change {
-                VoterChange::Update { voter, .. } => self.know_voter(ticket, voter),
+                VoterChange::Update { voter, .. } => self.remember_fixed_voter(ticket, voter),
                 VoterChange::Add { .. } => Err(unsupported("adding", level)),
                 VoterChange::Remove(_) => Err(unsupported("removing", level)),
             };
         }
-        self.check_settled(high_watermark)?;
-        let effect = match self.first_stage(&change)? {
-            None => Effect::Changed { ticket, outcome: Ok(()) },
-            Some(stage) => {
-                let effect = match &stage {
-                    Stage::Asking(voter) => Effect::AskVersions { ticket, voter: voter.clone() },
-                    _ => Effect::VotersDue,
-                };
-                let expires_at = Some(now + self.settings.request_timeout_ms);
-                let ack_when_committed = match change {
-                    VoterChange::Add { ack_when_committed, .. } => ack_when_committed,
-                    VoterChange::Remove(_) => true,
-                    VoterChange::Update { .. } => false,
-                };
-                if let Role::Leader(leader) = &mut self.role {
-                    let id = ticket;
-                    let ticket = Some(ticket);
-                    leader.change =
-                        Some(Change { id, ticket, ack_when_committed, stage, expires_at });
-                }
-                effect
-            }
+        self.check_voters_committed(high_watermark)?;
+
+        let Some(stage) = self.first_stage(&change)? else {
+            return Ok(vec![Effect::Changed { ticket, outcome: Ok(()) }]);
         };
+        let effect = match &stage {
+            Stage::Asking(voter) => Effect::AskVersions { ticket, voter: voter.clone() },
+            _ => Effect::VotersDue,
+        };
+        let ack_when_committed = match change {
+            VoterChange::Add { ack_when_committed, .. } => ack_when_committed,
+            VoterChange::Remove(_) => true,
+            VoterChange::Update { .. } => false,
+        };
+        if let Role::Leader(leader) = &mut self.role {
+            leader.change = Some(Change {
+                id: ticket,
+                ticket: Some(ticket),
+                ack_when_committed,
+                stage,
+                expires_at: Some(now + self.settings.request_timeout_ms),
+            });
+        }
         Ok(vec![effect])
     }
 
@@ -179,13 +185,14 @@ impl Machine {
     }
 
     /// Checks that the current voter set is committed.
-    fn check_settled(&self, high_watermark: Offset) -> Result<(), ApiError> {
+    fn check_voters_committed(&self, high_watermark: Offset) -> Result<(), ApiError> {
         match self.history.voters_at() {
-            Some(at) if at < high_watermark => Ok(()),
-            at => {
-                let at = at.map_or("Optional.empty".to_owned(), |at| format!("Optional[{at}]"));
+            Some(offset) if offset < high_watermark => Ok(()),
+            offset => {
+                let offset = offset
+                    .map_or("Optional.empty".to_owned(), |offset| format!("Optional[{offset}]"));
                 Err(timed_out(format!(
-                    "The last change of the voters, at offset {at}, is not committed: the high watermark is \
+                    "The last change of the voters, at offset {offset}, is not committed: the high watermark is \
                      {high_watermark}"
                 )))
             }
@@ -194,7 +201,7 @@ impl Machine {
 
     /// Remembers the directory that a configured voter reports. It is not written to the log, but allows a later
     /// upgrade.
-    fn know_voter(&mut self, ticket: u64, voter: Voter) -> Result<Vec<Effect>, ApiError> {
+    fn remember_fixed_voter(&mut self, ticket: u64, voter: Voter) -> Result<Vec<Effect>, ApiError> {
         let Role::Leader(leader) = &mut self.role else { return Ok(Vec::new()) };
         let known = leader.known_voters.as_ref().unwrap_or_else(|| self.history.voters());
         let updated = known.updated(voter, true).ok_or(ErrorCode::VoterNotFound)?;
@@ -212,7 +219,8 @@ fn unsupported(what: &str, level: i16) -> ApiError {
 
 /// Moving a voter change through its stages.
 impl Machine {
-    /// Handles the new voter's supported levels of `kraft.version`, or its failure to answer.
+    /// Handles the levels of `kraft.version` that the new voter supports, or its failure to answer.
+    /// If it supports the cluster's level, it may catch up; otherwise the change is refused.
     pub(crate) fn versions_known(
         &mut self,
         ticket: u64,
@@ -226,6 +234,7 @@ impl Machine {
             return Vec::new();
         };
         let Stage::Asking(voter) = &change.stage else { return Vec::new() };
+
         let outcome = versions.map(|kraft_versions| Voter { kraft_versions, ..voter.clone() });
         let refusal = match outcome {
             Ok(voter) if voter.supports(level) => {
@@ -243,12 +252,8 @@ impl Machine {
                 "The new voter was not added: asking for its versions has failed with {code}"
             )),
         };
-        leader
-            .change
-            .take()
-            .and_then(|mut change| change.answer(Err(refusal)))
-            .into_iter()
-            .collect()
+        let answer = leader.change.take().and_then(|mut change| change.answer(Err(refusal)));
+        answer.into_iter().collect()
     }
 
     /// Advances the pending voter change once the new voter has caught up.
@@ -260,9 +265,9 @@ impl Machine {
         if !leader.is_caught_up(voter.key, now, &self.settings) {
             return Vec::new();
         }
-        let more = self.history.voters().with(voter.clone());
-        if let (Some(more), Some(change)) = (more, &mut leader.change) {
-            change.stage = Stage::Due(more);
+        let enlarged = self.history.voters().with(voter.clone());
+        if let (Some(enlarged), Some(change)) = (enlarged, &mut leader.change) {
+            change.stage = Stage::Due(enlarged);
         }
         vec![Effect::VotersDue]
     }
@@ -275,7 +280,10 @@ impl Machine {
         (due.map(|change| change.id), leader.leaves_at.is_some())
     }
 
-    /// Writes the pending voter set, or with `upgrade` the configured one, at the active controller's offset `first`.
+    /// Appends the voters of the pending change, which take effect at once. With `upgrade`, moves
+    /// the configured voters into the log instead, and raises `kraft.version` to 1.
+    ///
+    /// `epoch` and `first` are the epoch and the next offset that the active controller expects.
     pub(crate) fn write_voters(
         &mut self,
         ticket: u64,
@@ -289,19 +297,23 @@ impl Machine {
         if leader.epoch != epoch || first.is_some_and(|first| first != self.shape.end) {
             return refuse(ErrorCode::NotController);
         }
+
+        // An upgrade needs fixed voters, and any other change needs voters in the log.
+        let has_fixed_voters = self.history.kraft_version() < DYNAMIC;
+        if upgrade != has_fixed_voters {
+            return refuse(ErrorCode::InvalidUpdateVersion);
+        }
         let voters = if upgrade {
-            let known = leader.known_voters.as_deref();
-            known.filter(|known| known.check_upgrade(DYNAMIC).is_ok()).cloned()
+            let reported = leader.known_voters.as_deref();
+            reported.filter(|voters| voters.check_upgrade(DYNAMIC).is_ok()).cloned()
         } else {
             match &leader.change {
                 Some(Change { stage: Stage::Due(voters), .. }) => Some(voters.clone()),
                 _ => None,
             }
         };
-        let Some(voters) = voters.filter(|_| upgrade == (self.history.kraft_version() < DYNAMIC))
-        else {
-            return refuse(ErrorCode::InvalidUpdateVersion);
-        };
+        let Some(voters) = voters else { return refuse(ErrorCode::InvalidUpdateVersion) };
+
         let count = voters_len(upgrade);
         let first = self.shape.append(epoch, count);
         let last = first + count - 1;
@@ -311,6 +323,7 @@ impl Machine {
             leader.known_voters = None;
         }
         self.history.add(last, &Control::Voters(voters));
+
         let version = upgrade.then_some(DYNAMIC);
         let mut effects = vec![Effect::AppendVoters { epoch, first, version }];
         if let Some(change) = leader.change.as_mut()
@@ -321,13 +334,15 @@ impl Machine {
                 effects.extend(change.answer(Ok(())));
             }
         }
-        let others = self.history.voters().iter().any(|voter| voter.key.id != self.settings.me.id);
-        leader.follow_voters(others, now, &self.settings);
+
+        let has_other_voters =
+            self.history.voters().iter().any(|voter| voter.key.id != self.settings.me.id);
+        leader.update_quorum_timers(has_other_voters, now, &self.settings);
         effects
     }
 
     /// Completes a change that is committed. A leader that was removed from the voters finishes its work, and resigns.
-    pub(crate) fn settle_change(&mut self, now: Millis) -> Vec<Effect> {
+    pub(crate) fn complete_committed_change(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Leader(leader) = &mut self.role else { return Vec::new() };
         let committed = leader.high_watermark.unwrap_or(0);
         let mut effects = Vec::new();
@@ -337,10 +352,12 @@ impl Machine {
             let answer = leader.change.take().and_then(|mut change| change.answer(Ok(())));
             effects.extend(answer);
         }
+
         let voters = self.history.voters();
         let me = self.settings.me;
-        let is_settled = self.history.voters_at().is_some_and(|at| at < committed);
-        if is_settled && !voters.contains(me) && leader.leaves_at.is_none() {
+        let are_voters_committed =
+            self.history.voters_at().is_some_and(|offset| offset < committed);
+        if are_voters_committed && !voters.contains(me) && leader.leaves_at.is_none() {
             tracing::info!(%voters, "this node was removed from the voters of the metadata quorum, and gives up leadership");
             leader.leaves_at = Some(now + self.settings.fetch_timeout_ms);
             effects.push(Effect::RemovedFromVoters);
@@ -348,13 +365,15 @@ impl Machine {
         effects
     }
 
-    /// Fails a voter change that has timed out. A voter set that is already written may still be committed.
+    /// Fails a voter change that has timed out; returns `None` if there is none. A voter set that
+    /// is already written may still be committed.
     pub(crate) fn expire_change(&mut self, now: Millis) -> Option<Vec<Effect>> {
         let Role::Leader(leader) = &mut self.role else { return None };
         let change = leader
             .change
             .as_mut()
             .filter(|change| change.expires_at.is_some_and(|at| at <= now))?;
+
         let why = match &change.stage {
             Stage::CatchingUp(Voter { key, .. }) => {
                 timed_out(format!("{key} was not added as a voter: it is lagging behind"))
@@ -362,6 +381,7 @@ impl Machine {
             _ => ErrorCode::RequestTimedOut.into(),
         };
         let answer = change.answer(Err(why));
+
         match &change.stage {
             // The controller may be about to write the new voters.
             Stage::Due(_) => change.expires_at = None,

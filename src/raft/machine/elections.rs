@@ -42,10 +42,12 @@ impl Machine {
         request: &ElectionRequest,
         now: Millis,
     ) -> (ElectionAnswer, Vec<Effect>) {
+        // The node is stopping.
         if let Role::Resigned(Resigned { election_at: None, .. }) = self.role {
             let code = Some(ErrorCode::BrokerNotAvailable);
             return (ElectionAnswer { code, granted: false }, Vec::new());
         }
+
         let outcome: Result<_, ErrorCode> = self.with_invariant_checks(|machine| match *request {
             ElectionRequest::Vote { candidate, epoch, last, voter, pre_vote } => {
                 machine.check_vote(candidate, epoch, last, voter, pre_vote)?;
@@ -89,19 +91,21 @@ impl Machine {
         self.check_voter(voter)
     }
 
+    /// Checks that a request is addressed to this node. An id of −1 matches any node, and a zero
+    /// directory id any directory.
     fn check_voter(&self, voter: ReplicaKey) -> Result<(), ErrorCode> {
         let me = self.settings.me;
-        let directory = voter.directory_id == me.directory_id || voter.directory_id.is_zero();
-        let is_me = voter.id == NONE || (voter.id == me.id && directory);
+        let is_my_directory = voter.directory_id == me.directory_id || voter.directory_id.is_zero();
+        let is_me = voter.id == NONE || (voter.id == me.id && is_my_directory);
         if is_me { Ok(()) } else { Err(ErrorCode::InvalidVoterKey) }
     }
 
-    /// Whether the candidate gets this node's vote. With fixed voters, a candidate that is not a voter changes nothing,
-    /// not even the epoch (in Apache Kafka it does). Nor does an unknown candidate while there is a leader, unless it
-    /// asks for a pre-vote in a later epoch.
+    /// Decides on a request for a vote or pre-vote, and returns whether it is granted. `last` is
+    /// the end of the candidate's log.
     ///
-    /// A controller that knows no voters at all may lack the record that moved them into the log, and the one that made
-    /// it a voter.
+    /// With fixed voters, a candidate that is not a voter changes nothing, not even the epoch (in
+    /// Apache Kafka it does). Nor does an unknown candidate while there is a leader, unless it asks
+    /// for a pre-vote in a later epoch.
     fn vote(
         &mut self,
         candidate: ReplicaKey,
@@ -111,33 +115,42 @@ impl Machine {
         now: Millis,
     ) -> (bool, Vec<Effect>) {
         let me = self.settings.me;
-        let voters = self.voters();
-        let is_known = voters.contains(candidate) && voters.contains(me);
-        let may_be_in_log = self.history.kraft_version() > 0 || voters.is_empty();
-        let may_be_new = may_be_in_log && !self.hears_leader();
-        let is_later = epoch > self.epoch();
         if candidate.id == me.id {
             return (false, Vec::new());
         }
-        if !is_known && !may_be_new {
-            // The candidate was removed while it was cut off, and its epoch is later than the leader's, so it could
-            // never follow that leader. Move to its epoch. A pre-vote raises no epoch, so this happens once.
-            let votes = self.history.kraft_version() > 0 && voters.contains(me);
-            let is_ahead = pre_vote && is_later && votes;
-            let effects = if is_ahead { self.move_to(epoch, None, now) } else { Vec::new() };
-            return (false, effects);
+
+        // The candidate or this node may have become a voter by a record that this log lacks. A
+        // controller that knows no voters at all may even lack the record that moved them into the
+        // log.
+        let voters = self.voters();
+        let are_both_voters = voters.contains(candidate) && voters.contains(me);
+        let voters_may_be_in_log = self.history.kraft_version() > 0 || voters.is_empty();
+        let may_be_new_voter = voters_may_be_in_log && !self.hears_leader();
+        let is_later_epoch = epoch > self.epoch();
+        if !are_both_voters && !may_be_new_voter {
+            // A candidate that was removed while it was cut off may have a later epoch than the
+            // leader, so it could never follow that leader. Move to its epoch. A pre-vote raises no
+            // epoch, so this happens once.
+            let is_dynamic_voter = self.history.kraft_version() > 0 && voters.contains(me);
+            if pre_vote && is_later_epoch && is_dynamic_voter {
+                return (false, self.move_to(epoch, None, now));
+            }
+            return (false, Vec::new());
         }
-        let end = self.shape.end();
+
         // When comparing logs, the last epoch decides; the end offset only breaks a tie.
-        let is_complete =
-            (last.epoch, last.offset) >= (end.epoch, end.offset) && self.may_lead_from(last);
-        let granted = is_complete && (is_later || self.may_vote(candidate, pre_vote));
-        if pre_vote && !is_known {
+        let end = self.shape.end();
+        let is_up_to_date =
+            (last.epoch, last.offset) >= (end.epoch, end.offset) && self.covers_lost_records(last);
+        let granted = is_up_to_date && (is_later_epoch || self.may_vote(candidate, pre_vote));
+        if pre_vote && !are_both_voters {
             return (granted, Vec::new());
         }
+
+        // A later epoch and a new binding vote must be on disk before the answer is sent.
         let vote = (granted && !pre_vote).then_some(candidate);
-        let is_new = vote.is_some() && self.election_state().voted != vote;
-        if !is_later && !is_new {
+        let is_new_vote = vote.is_some() && self.election_state().voted != vote;
+        if !is_later_epoch && !is_new_vote {
             return (granted, Vec::new());
         }
         (granted, self.move_to(epoch, vote, now))
@@ -151,13 +164,13 @@ impl Machine {
         now: Millis,
     ) -> Vec<Effect> {
         let role = self.unattached(epoch, vote, now);
-        let mut effects = self.enter(role);
+        let mut effects = self.enter_role(role);
         effects.extend(self.fetch_now());
         effects
     }
 
     /// Whether a candidate's log, which ends at `end`, can have the committed records that this log has lost.
-    pub(crate) const fn may_lead_from(&self, end: OffsetAndEpoch) -> bool {
+    pub(crate) const fn covers_lost_records(&self, end: OffsetAndEpoch) -> bool {
         end.offset >= self.lost.offset && end.epoch >= self.lost.epoch
     }
 
@@ -169,24 +182,25 @@ impl Machine {
 
     /// Whether the role allows a vote for a candidate of the same epoch.
     fn may_vote(&self, candidate: ReplicaKey, pre_vote: bool) -> bool {
-        let may_vote = |voted: Option<ReplicaKey>| voted.is_none_or(|voted| voted == candidate);
+        // A node has one binding vote in an epoch, which it may repeat.
+        let is_vote_free = |voted: Option<ReplicaKey>| voted.is_none_or(|voted| voted == candidate);
         match &self.role {
             Role::Leader(_) => false,
             Role::Observer(role) => match &role.leader {
                 Some(leader) => pre_vote && !leader.is_live,
-                None => pre_vote || may_vote(role.voted),
+                None => pre_vote || is_vote_free(role.voted),
             },
             Role::Follower(role) => pre_vote && !role.leader.is_live,
             Role::Resigned(_) | Role::Candidate(_) => pre_vote,
-            Role::Unattached(role) => pre_vote || may_vote(role.voted),
+            Role::Unattached(role) => pre_vote || is_vote_free(role.voted),
             Role::Prospective(role) => {
-                pre_vote || (role.leader_id.is_none() && may_vote(role.voted))
+                pre_vote || (role.leader_id.is_none() && is_vote_free(role.voted))
             }
         }
     }
 
-    /// Validates a claim to leadership. A second leader in one epoch is refused; Kafka would crash on it. Voters stored
-    /// in the log may have changed since this node read it.
+    /// Validates the claim of `leader_id` to lead in `epoch`. A second leader in one epoch is
+    /// refused; Kafka would crash on it.
     fn check_claim(&self, leader_id: NodeId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.epoch() {
             return Err(ErrorCode::FencedLeaderEpoch);
@@ -194,20 +208,27 @@ impl Machine {
         if leader_id < 0 || !EPOCHS.contains(&epoch) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let known = self.leader();
-        let is_other = known.leader_id.is_some_and(|known| known != leader_id);
-        let is_unknown =
+
+        let current = self.leader();
+        let is_second_leader =
+            epoch == current.epoch && current.leader_id.is_some_and(|id| id != leader_id);
+        // Only fixed voters prove this: voters in the log may have changed since this node read it.
+        let is_no_voter =
             self.history.kraft_version() == 0 && self.voters().get(leader_id).is_none();
-        // A sole voter refuses any other leader, except the one it follows, which may just have left the voter set.
-        let is_followed = known == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
+        // A sole voter refuses any other leader, except the one it follows, which may just have
+        // left the voter set.
+        let is_followed = current == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
         let me = self.settings.me;
-        let is_impossible = self.voters().is_only(me) && leader_id != me.id && !is_followed;
-        if is_unknown || is_impossible || (epoch == known.epoch && is_other) {
+        let contradicts_sole_voter =
+            self.voters().is_only(me) && leader_id != me.id && !is_followed;
+        if is_no_voter || contradicts_sole_voter || is_second_leader {
             return Err(ErrorCode::InconsistentVoterSet);
         }
         Ok(())
     }
 
+    /// Handles a leader's announcement (BeginQuorumEpoch), which is addressed to `voter`: this node
+    /// begins to follow that leader.
     fn begin_epoch(
         &mut self,
         leader_id: NodeId,
@@ -223,20 +244,22 @@ impl Machine {
             let leads = matches!(self.role, Role::Leader(_)) && epoch == self.epoch();
             return if leads { Ok(Vec::new()) } else { Err(ErrorCode::InconsistentVoterSet) };
         }
+
         match &self.role {
             // The leader that was presumed lost is alive.
             Role::Prospective(role) if role.epoch == epoch && role.leader_id == Some(leader_id) => {
                 let deadline = now + self.settings.fetch_timeout_ms;
                 let follower = role.to_follower(leader_id, deadline);
-                let mut effects = self.enter(Role::Follower(follower));
+                let mut effects = self.enter_role(Role::Follower(follower));
                 effects.extend(self.fetch_now());
                 Ok(effects)
             }
-            _ => Ok(self.learn(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now)),
+            _ => Ok(self.learn_leader(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now)),
         }
     }
 
-    /// The leader has resigned: its followers stand for election one after the other, the preferred ones first.
+    /// Handles a leader's resignation (EndQuorumEpoch). Its followers stand for election one after
+    /// the other, in the order of `successors`.
     fn end_epoch(
         &mut self,
         leader_id: NodeId,
@@ -248,11 +271,14 @@ impl Machine {
         if leader_id == self.settings.me.id {
             return Ok(Vec::new());
         }
-        let mut effects = self.learn(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now);
+        let mut effects =
+            self.learn_leader(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now);
+
         let me = self.settings.me;
-        let place =
+        let rank =
             successors.iter().position(|key| self.check_voter(*key).is_ok() && key.id == me.id);
-        let delay_ms = self.succession_delay(place, successors.len());
+        let delay_ms = self.succession_delay(rank, successors.len());
+
         let Role::Follower(follower) = &mut self.role else { return Ok(effects) };
         follower.leader.is_live = false;
         follower.leader.deadline = now + delay_ms;
@@ -262,16 +288,18 @@ impl Machine {
         Ok(effects)
     }
 
-    /// As in Kafka, the delay doubles with the rank among the preferred successors, up to the longest backoff.
-    fn succession_delay(&self, place: Option<usize>, successors: usize) -> Millis {
+    /// How long this node waits before it stands, by its `rank` among the preferred successors;
+    /// `None` if it is not among them. As in Kafka, the delay doubles with the rank, up to the
+    /// longest backoff.
+    fn succession_delay(&self, rank: Option<usize>, successors: usize) -> Millis {
         let longest_ms = self.settings.election_backoff_max_ms;
-        match place {
+        match rank {
             Some(0) => 0,
             None if successors == 0 => 0,
             None => longest_ms,
-            Some(place) => {
+            Some(rank) => {
                 let halvings = (successors - 1).min(30);
-                let doublings = (place - 1).min(30);
+                let doublings = (rank - 1).min(30);
                 longest_ms.min((longest_ms >> halvings).max(1) << doublings)
             }
         }
@@ -291,10 +319,11 @@ impl Machine {
             Role::Candidate(role) => role.to_prospective(self.settings.me, ballot, election_at),
             _ => return Vec::new(),
         };
-        let mut effects = self.enter(Role::Prospective(prospective));
+
+        let mut effects = self.enter_role(Role::Prospective(prospective));
         if is_won {
             // This node is the only voter left, so its own pre-vote wins.
-            effects.extend(self.stand(now));
+            effects.extend(self.become_candidate(now));
             return effects;
         }
         effects.push(self.request_votes(true));
@@ -302,13 +331,16 @@ impl Machine {
     }
 
     fn request_votes(&self, pre_vote: bool) -> Effect {
-        let epoch = self.epoch();
-        let last = self.shape.end();
-        let to = self.other_voters();
-        Effect::RequestVotes { epoch, last, pre_vote, to }
+        Effect::RequestVotes {
+            epoch: self.epoch(),
+            last: self.shape.end(),
+            pre_vote,
+            to: self.other_voters(),
+        }
     }
 
-    /// Counts a vote. A missing response counts as a refusal.
+    /// Counts the answer of `voter` to a request in `epoch`, and ends the round if it is decided. A
+    /// missing response counts as a refusal.
     pub(crate) fn voted(
         &mut self,
         voter: NodeId,
@@ -318,23 +350,27 @@ impl Machine {
         now: Millis,
     ) -> Vec<Effect> {
         let Voted { leader, granted } = vote.unwrap_or_default();
-        let effects = self.learn(leader, now);
+        // The response may name a leader or a later epoch, which ends this election.
+        let effects = self.learn_leader(leader, now);
         if !effects.is_empty() {
             return effects;
         }
+
         match &mut self.role {
             Role::Prospective(role) if pre_vote && role.epoch == epoch => {
                 role.ballot.record(voter, granted);
-                match (role.ballot.is_won(), role.ballot.is_lost()) {
-                    (true, _) => self.stand(now),
-                    (false, true) => self.give_up(now),
-                    (false, false) => Vec::new(),
+                if role.ballot.is_won() {
+                    self.become_candidate(now)
+                } else if role.ballot.is_lost() {
+                    self.abandon_pre_vote(now)
+                } else {
+                    Vec::new()
                 }
             }
             Role::Candidate(role) if !pre_vote && role.epoch == epoch => {
                 role.ballot.record(voter, granted);
                 if role.ballot.is_won() {
-                    return self.lead(now);
+                    return self.become_leader(now);
                 }
                 if role.ballot.is_lost() && !role.is_backing_off {
                     role.is_backing_off = true;
@@ -354,53 +390,58 @@ impl Machine {
     /// each retry.
     fn backoff(&mut self, retries: u32) -> Millis {
         let doublings = retries.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
-        let backoff_ms = BACKOFF_STEP_MS * self.below(2 << doublings);
+        let backoff_ms = BACKOFF_STEP_MS * self.random_below(2 << doublings);
         backoff_ms.min(self.settings.election_backoff_max_ms).max(self.settings.retry_backoff_ms)
     }
 
     /// Abandons a lost pre-vote: the node returns to its known leader, or waits for one.
-    pub(crate) fn give_up(&mut self, now: Millis) -> Vec<Effect> {
+    pub(crate) fn abandon_pre_vote(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Prospective(role) = &self.role else { return Vec::new() };
         let role = role.clone();
+
         if let Some(leader_id) = role.leader_id {
             let timeout_ms = self.settings.fetch_timeout_ms;
-            let effects = self.enter(Role::Follower(role.to_follower(leader_id, now + timeout_ms)));
+            let effects =
+                self.enter_role(Role::Follower(role.to_follower(leader_id, now + timeout_ms)));
             // The next election must leave time for a fetch, which may be the only way to hear of a new leader.
             self.retry_at = Some(now + self.backoff(role.retries).min(timeout_ms / 2));
             return effects;
         }
         let election_at = now + self.election_timeout();
-        let mut effects = self.enter(Role::Unattached(role.to_unattached(election_at)));
+        let mut effects = self.enter_role(Role::Unattached(role.to_unattached(election_at)));
         effects.extend(self.fetch_now());
         effects
     }
 
-    /// Raises the epoch, votes for itself and asks for votes.
-    fn stand(&mut self, now: Millis) -> Vec<Effect> {
-        if !self.may_lead_from(self.shape.end()) {
-            return self.give_up(now);
+    /// Begins the binding round after a won pre-vote: raises the epoch, votes for this node, and
+    /// asks for votes. A node that has lost committed records gives up instead.
+    fn become_candidate(&mut self, now: Millis) -> Vec<Effect> {
+        if !self.covers_lost_records(self.shape.end()) {
+            return self.abandon_pre_vote(now);
         }
         let election_at = now + self.election_timeout();
         let ballot = self.ballot();
         let Role::Prospective(role) = &self.role else { return Vec::new() };
         let is_won = ballot.is_won();
         let candidate = role.to_candidate(ballot, election_at);
-        let mut effects = self.enter(Role::Candidate(candidate));
+
+        let mut effects = self.enter_role(Role::Candidate(candidate));
         if is_won {
-            effects.extend(self.lead(now));
+            effects.extend(self.become_leader(now));
             return effects;
         }
         effects.push(self.request_votes(false));
         effects
     }
 
-    /// Begins to lead. Nothing of earlier epochs is committed before a record of this one is, so the first record comes
-    /// at once.
-    pub(crate) fn lead(&mut self, now: Millis) -> Vec<Effect> {
+    /// Turns the candidate into the leader. Records of earlier epochs are committed only with a
+    /// record of this epoch, so the leader appends its first record at once.
+    pub(crate) fn become_leader(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Candidate(candidate) = &self.role else { return Vec::new() };
         let candidate = candidate.clone();
         let epoch = candidate.epoch;
         let (first, bootstrap) = self.begin_log(epoch);
+
         let others = self.other_voters();
         let mut leader = candidate.to_leader(first);
         if self.history.kraft_version() == 0 && self.settings.is_controller() {
@@ -412,6 +453,7 @@ impl Machine {
         let granting = candidate.ballot.granting().collect();
         self.role = Role::Leader(leader);
         self.retry_at = None;
+
         let mut effects = vec![
             Effect::WriteState(self.election_state()),
             Effect::AppendLeaderChange { epoch, first, granting, bootstrap },
@@ -429,41 +471,47 @@ impl Machine {
         let voter = self.settings.voter();
         let level = self.history.kraft_version();
         let is_outdated = self.voters().is_outdated_by(&voter, self.settings.is_host_guessed);
-        if level == 0 || (!is_outdated && self.history.voters_at() != Some(FORMATTED)) {
+        let must_write_voters = is_outdated || self.history.voters_at() == Some(FORMATTED);
+        if level == 0 || !must_write_voters {
             return (self.shape.append(epoch, 1), false);
         }
+
+        // The change of leader, then `kraft.version`, then the voters.
         let first = self.shape.append(epoch, 3);
-        let voters = self.voters();
-        let updated = voters.updated(voter, false).filter(|_| is_outdated);
-        let voters = updated.unwrap_or_else(|| (**voters).clone());
+        let current = self.voters();
+        let updated = if is_outdated { current.updated(voter, false) } else { None };
+        let voters = updated.unwrap_or_else(|| (**current).clone());
         self.history.add(first + 1, &Control::KraftVersion(level));
         self.history.add(first + 2, &Control::Voters(voters));
         (first, true)
     }
 
+    /// Gives up leadership, and tells the other voters, so that they elect a successor at once.
     pub(crate) fn resign(&mut self, now: Millis) -> Vec<Effect> {
         let election_at = Some(now + self.election_timeout());
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let epoch = leader.epoch;
         let to = leader.successors(self.history.voters(), self.settings.me);
         let resigned = leader.to_resigned(election_at);
-        let mut effects = self.enter(Role::Resigned(resigned));
+        let mut effects = self.enter_role(Role::Resigned(resigned));
         effects.push(Effect::EndEpoch { epoch, to });
         effects.extend(self.fetch_now());
         effects
     }
 
+    /// Ends the pause after a resignation: the node asks for pre-votes in the next epoch, or
+    /// becomes an observer if it is no longer a voter.
     pub(crate) fn return_from_resignation(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Resigned(role) = &self.role else { return Vec::new() };
         let unattached = role.to_unattached(now);
-        if !self.stands() {
+        if !self.may_stand_for_election() {
             let Unattached { epoch, voted, .. } = unattached;
             let observer = Observer { epoch, leader: None, voted, is_leader_lost: false };
-            let mut effects = self.enter(Role::Observer(observer));
+            let mut effects = self.enter_role(Role::Observer(observer));
             effects.extend(self.fetch_now());
             return effects;
         }
-        let mut effects = self.enter(Role::Unattached(unattached));
+        let mut effects = self.enter_role(Role::Unattached(unattached));
         effects.extend(self.ask_for_pre_votes(now));
         effects
     }
@@ -473,17 +521,18 @@ impl Machine {
     pub(crate) fn stop(&mut self) -> Vec<Effect> {
         let epoch = self.epoch();
         let mut effects = Vec::new();
-        let mut to = Vec::new();
+        let mut successors = Vec::new();
         if let Role::Leader(leader) = &mut self.role {
             effects.extend(leader.waiting.drain(..).map(refuse));
             effects.extend(abandon(leader.change.take()));
-            to = leader.successors(self.history.voters(), self.settings.me);
+            successors = leader.successors(self.history.voters(), self.settings.me);
         }
+
         self.retry_at = None;
         self.role = Role::Resigned(Resigned { epoch, election_at: None });
         effects.push(Effect::Publish(self.leader()));
-        if !to.is_empty() {
-            effects.push(Effect::EndEpoch { epoch, to });
+        if !successors.is_empty() {
+            effects.push(Effect::EndEpoch { epoch, to: successors });
         }
         effects
     }

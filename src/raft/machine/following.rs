@@ -15,7 +15,8 @@ use vltava_protocol::types::{Millis, Offset};
 const SHORTAGE_RETRY_MS: Millis = 500;
 
 impl Machine {
-    /// The next fetch request for the node's role, if any.
+    /// Returns the next fetch of the log or of a snapshot. `None` if the role does not fetch, or if
+    /// a node that may vote has unsynced records: it fetches when the sync has ended.
     pub(crate) fn fetch_now(&mut self) -> Option<Effect> {
         self.retry_at = None;
         let epoch = self.epoch();
@@ -24,6 +25,7 @@ impl Machine {
         if may_vote && self.shape.synced < self.shape.end {
             return None;
         }
+
         let leader = match &self.role {
             Role::Leader(_) | Role::Prospective(_) | Role::Candidate(_) => return None,
             Role::Resigned(Resigned { election_at: None, .. }) => return None,
@@ -39,22 +41,22 @@ impl Machine {
         })
     }
 
-    fn fetch_on(&mut self) -> Vec<Effect> {
+    fn next_fetch_effects(&mut self) -> Vec<Effect> {
         self.fetch_now().into_iter().collect()
     }
 
     /// Schedules the next fetch after `controller.quorum.retry.backoff.ms`, because the last fetch was useless.
     fn back_off(&mut self, now: Millis) -> Vec<Effect> {
-        self.fetch_at(now + self.settings.retry_backoff_ms)
+        self.schedule_fetch(now + self.settings.retry_backoff_ms)
     }
 
-    fn fetch_at(&mut self, at: Millis) -> Vec<Effect> {
+    fn schedule_fetch(&mut self, time: Millis) -> Vec<Effect> {
         let fetches = match &self.role {
             Role::Unattached(_) | Role::Follower(_) | Role::Observer(_) => true,
             Role::Resigned(role) => role.election_at.is_some(),
             Role::Prospective(_) | Role::Candidate(_) | Role::Leader(_) => false,
         };
-        self.retry_at = fetches.then_some(at);
+        self.retry_at = fetches.then_some(time);
         Vec::new()
     }
 
@@ -85,14 +87,18 @@ impl Machine {
         leader.snapshot = None;
         self.shape.truncate(end);
         self.history.truncate(end);
-        self.fetch_at(now + SHORTAGE_RETRY_MS)
+        self.schedule_fetch(now + SHORTAGE_RETRY_MS)
     }
 
+    /// Handles the response to this node's fetch: follows a newer leader, or starts to download a
+    /// snapshot, or truncates a diverging log, or appends the records. An empty response may still
+    /// advance the high watermark.
     pub(crate) fn fetched(&mut self, fetched: &Fetched, now: Millis) -> Vec<Effect> {
-        let effects = self.learn(fetched.leader, now);
+        let effects = self.learn_leader(fetched.leader, now);
         if !effects.is_empty() {
             return effects;
         }
+
         let end = self.shape.end;
         let epoch = self.epoch();
         let timeout_ms = self.settings.fetch_timeout_ms;
@@ -103,11 +109,12 @@ impl Machine {
         if fetched.code.is_some() {
             leader.snapshot = None;
         }
-        let is_answer =
+        let is_from_leader =
             fetched.leader.epoch == epoch && fetched.leader.leader_id == Some(leader.id);
-        if fetched.code.is_some() || !is_answer {
+        if fetched.code.is_some() || !is_from_leader {
             return self.back_off(now);
         }
+
         leader.is_live = true;
         leader.goal = leader.goal.or(fetched.high_watermark);
         leader.deadline = now + timeout_ms;
@@ -128,6 +135,7 @@ impl Machine {
         if let Role::Follower(follower) = &mut self.role {
             follower.retries = 0;
         }
+
         if let Some(diverging) = fetched.diverging
             && fetched.snapshot.is_none()
         {
@@ -137,17 +145,22 @@ impl Machine {
             return self.append(fetched, end, now);
         }
         let mut effects = self.follow_high_watermark();
-        effects.extend(self.fetch_on());
+        effects.extend(self.next_fetch_effects());
         effects
     }
 
     /// The offset up to which this node would keep its metadata, if its leader's response cuts or replaces the log.
-    pub(crate) fn kept_by(&self, fetched: &Fetched) -> Option<Offset> {
-        let cut = fetched.diverging.map(|diverging| self.common_end(diverging));
-        let kept = fetched.snapshot.map(|snapshot| snapshot.offset).or(cut);
-        kept.filter(|_| fetched.code.is_none() && fetched.leader.epoch == self.epoch())
+    pub(crate) fn retained_offset(&self, fetched: &Fetched) -> Option<Offset> {
+        if fetched.code.is_some() || fetched.leader.epoch != self.epoch() {
+            return None;
+        }
+        match fetched.snapshot {
+            Some(snapshot) => Some(snapshot.offset),
+            None => fetched.diverging.map(|diverging| self.common_end(diverging)),
+        }
     }
 
+    /// The offset at which this log must be truncated, by the leader's diverging epoch.
     fn common_end(&self, diverging: OffsetAndEpoch) -> Offset {
         // The leader names an epoch's end in *its* log. Local epochs that it never had are truncated first.
         let unknown = self.shape.epochs.iter().find(|&&(epoch, _)| epoch > diverging.epoch);
@@ -167,7 +180,7 @@ impl Machine {
         self.shape.truncate(to);
         self.history.truncate(to);
         let mut effects = vec![Effect::Truncate(to)];
-        effects.extend(self.fetch_on());
+        effects.extend(self.next_fetch_effects());
         effects
     }
 
@@ -193,10 +206,13 @@ impl Machine {
             next = last + 1;
             latest = epoch;
         }
+
         for &(epoch, first, last) in &fetched.batches {
             self.shape.append(epoch, last + 1 - first);
         }
-        fetched.control.iter().for_each(|(offset, control)| self.history.add(*offset, control));
+        for (offset, control) in &fetched.control {
+            self.history.add(*offset, control);
+        }
         vec![Effect::AppendFetched]
     }
 
@@ -214,6 +230,7 @@ impl Machine {
         vec![Effect::Advance(held)]
     }
 
+    /// Restarts the log at the end of a downloaded snapshot, whose control records are `control`.
     pub(crate) fn snapshot_fetched(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -224,11 +241,12 @@ impl Machine {
         let Some(leader) = self.role.known_leader_mut() else { return Vec::new() };
         leader.snapshot = None;
         leader.deadline = now + timeout_ms;
+
         self.committed = Some(snapshot.offset);
         self.shape.restart_at(snapshot);
         self.history.restart_at(snapshot.offset, control);
         let mut effects = vec![Effect::Advance(snapshot.offset)];
-        effects.extend(self.fetch_on());
+        effects.extend(self.next_fetch_effects());
         effects
     }
 }

@@ -1,4 +1,4 @@
-//! The voters and the level of `kraft.version`, as the log names them by offset. Only values.
+//! The history of the voter set and of `kraft.version`: which record set which value. Only values.
 //!
 //! The last voters in the log are in effect, whether they are committed or not (KIP-853). When the log is cut, those
 //! before them are in effect again. A snapshot needs the voters at its own end.
@@ -22,7 +22,9 @@ pub(crate) const FORMATTED: Offset = -1;
 pub struct History {
     /// `controller.quorum.voters`, in effect at level 0 of `kraft.version`.
     fixed: Arc<VoterSet>,
+    /// Each level of `kraft.version` with the offset of its record, ascending.
     versions: Vec<(Offset, i16)>,
+    /// Each voter set with the offset of its record, ascending.
     sets: Vec<(Offset, Arc<VoterSet>)>,
 }
 
@@ -50,25 +52,27 @@ impl History {
 
     /// The voters in effect.
     pub(crate) fn voters(&self) -> &Arc<VoterSet> {
-        let in_log = self.sets.last().filter(|_| self.kraft_version() > 0);
-        in_log.map_or(&self.fixed, |(_, voters)| voters)
+        match self.sets.last() {
+            Some((_, voters)) if self.kraft_version() > 0 => voters,
+            _ => &self.fixed,
+        }
     }
 
     /// The offset of the record that names the voters in effect; none for those of the configuration.
     pub(crate) fn voters_at(&self) -> Option<Offset> {
-        self.sets.last().filter(|_| self.kraft_version() > 0).map(|(offset, _)| *offset)
+        if self.kraft_version() > 0 { self.sets.last().map(|(offset, _)| *offset) } else { None }
     }
 
     /// The voters before the last change.
     pub(crate) fn earlier_voters(&self) -> Option<&VoterSet> {
-        let at = self.sets.len().checked_sub(2)?;
-        self.sets.get(at).map(|(_, voters)| &**voters)
+        let index = self.sets.len().checked_sub(2)?;
+        self.sets.get(index).map(|(_, voters)| &**voters)
     }
 
     /// The `kraft.version` level and the voters in effect just before offset `end`.
     pub(crate) fn at(&self, end: Offset) -> (i16, Option<&VoterSet>) {
         let version = before(&self.versions, end).copied().unwrap_or(0);
-        let voters = before(&self.sets, end).filter(|_| version > 0);
+        let voters = if version > 0 { before(&self.sets, end) } else { None };
         (version, voters.map(|voters| &**voters))
     }
 
@@ -77,7 +81,7 @@ impl History {
         self.sets.iter().any(|(offset, voters)| offsets.contains(offset) && voters.contains(key))
     }
 
-    /// Takes in the control record at `offset`.
+    /// Applies the control record at `offset`.
     pub(crate) fn add(&mut self, offset: Offset, control: &Control) {
         match control {
             Control::KraftVersion(version) => self.versions.push((offset, *version)),
@@ -102,7 +106,9 @@ impl History {
     pub(crate) fn restart_at(&mut self, end: Offset, control: &[Control]) {
         self.versions.clear();
         self.sets.clear();
-        control.iter().for_each(|control| self.add(end - 1, control));
+        for record in control {
+            self.add(end - 1, record);
+        }
     }
 }
 
@@ -110,38 +116,41 @@ impl History {
 mod tests {
     use super::*;
 
-    fn of(ids: &[i32]) -> VoterSet {
+    fn fixed_voters(ids: &[i32]) -> VoterSet {
         VoterSet::fixed("C", ids.iter().map(|id| (*id, "host", 1)))
     }
 
     #[test]
     fn the_last_voters_of_the_log_are_in_effect() {
-        let mut history = History::default().with_fixed(of(&[1]));
-        assert_eq!((&**history.voters(), history.voters_at()), (&of(&[1]), None));
+        let mut history = History::default().with_fixed(fixed_voters(&[1]));
+        assert_eq!((&**history.voters(), history.voters_at()), (&fixed_voters(&[1]), None));
         history.add(4, &Control::KraftVersion(1));
-        history.add(5, &Control::Voters(of(&[1, 2])));
-        history.add(9, &Control::Voters(of(&[1, 2, 3])));
-        assert_eq!((&**history.voters(), history.voters_at()), (&of(&[1, 2, 3]), Some(9)));
-        assert_eq!(history.earlier_voters(), Some(&of(&[1, 2])));
-        assert_eq!(history.at(9), (1, Some(&of(&[1, 2]))));
+        history.add(5, &Control::Voters(fixed_voters(&[1, 2])));
+        history.add(9, &Control::Voters(fixed_voters(&[1, 2, 3])));
+        assert_eq!(
+            (&**history.voters(), history.voters_at()),
+            (&fixed_voters(&[1, 2, 3]), Some(9))
+        );
+        assert_eq!(history.earlier_voters(), Some(&fixed_voters(&[1, 2])));
+        assert_eq!(history.at(9), (1, Some(&fixed_voters(&[1, 2]))));
         assert_eq!(history.at(4), (0, None));
         history.truncate(9);
-        assert_eq!(**history.voters(), of(&[1, 2]));
+        assert_eq!(**history.voters(), fixed_voters(&[1, 2]));
         history.truncate(4);
-        assert_eq!((&**history.voters(), history.kraft_version()), (&of(&[1]), 0));
+        assert_eq!((&**history.voters(), history.kraft_version()), (&fixed_voters(&[1]), 0));
     }
 
     #[test]
     fn a_snapshot_replaces_the_earlier_history() {
         let mut history = History::default();
-        history.restart_at(0, &[Control::KraftVersion(1), Control::Voters(of(&[1]))]);
+        history.restart_at(0, &[Control::KraftVersion(1), Control::Voters(fixed_voters(&[1]))]);
         assert_eq!(history.voters_at(), Some(FORMATTED));
-        history.add(7, &Control::Voters(of(&[1, 2])));
-        history.add(9, &Control::Voters(of(&[2])));
+        history.add(7, &Control::Voters(fixed_voters(&[1, 2])));
+        history.add(9, &Control::Voters(fixed_voters(&[2])));
         history.forget_before(8);
-        assert_eq!(history.at(8), (1, Some(&of(&[1, 2]))));
-        assert_eq!(history.earlier_voters(), Some(&of(&[1, 2])));
-        history.restart_at(20, &[Control::KraftVersion(1), Control::Voters(of(&[3]))]);
-        assert_eq!((&**history.voters(), history.voters_at()), (&of(&[3]), Some(19)));
+        assert_eq!(history.at(8), (1, Some(&fixed_voters(&[1, 2]))));
+        assert_eq!(history.earlier_voters(), Some(&fixed_voters(&[1, 2])));
+        history.restart_at(20, &[Control::KraftVersion(1), Control::Voters(fixed_voters(&[3]))]);
+        assert_eq!((&**history.voters(), history.voters_at()), (&fixed_voters(&[3]), Some(19)));
     }
 }

@@ -69,8 +69,9 @@ pub struct Described {
 impl Described {
     /// Shifts the times by `ahead_ms`, from the leader's monotonic clock to the wall clock that other nodes use.
     pub(crate) fn ahead_by(mut self, ahead_ms: Millis) -> Self {
-        let all = self.voters.iter_mut().chain(&mut self.observers);
-        all.for_each(|(_, progress)| progress.ahead_by(ahead_ms));
+        for (_, progress) in self.voters.iter_mut().chain(&mut self.observers) {
+            progress.ahead_by(ahead_ms);
+        }
         self
     }
 }
@@ -140,9 +141,14 @@ impl Leader {
         }
     }
 
-    /// Updates the check-quorum timer after a voter change. `others` says whether there are other voters.
-    pub(crate) fn follow_voters(&mut self, others: bool, now: Millis, settings: &Settings) {
-        if !others {
+    /// Starts or stops the check-quorum and announcement timers after a voter change.
+    pub(crate) fn update_quorum_timers(
+        &mut self,
+        has_other_voters: bool,
+        now: Millis,
+        settings: &Settings,
+    ) {
+        if !has_other_voters {
             self.check_quorum_at = None;
             self.announce_at = None;
         } else if self.check_quorum_at.is_none() {
@@ -175,7 +181,7 @@ impl Leader {
     }
 
     /// Whether it is time to tell the other voters that this node leads. If so, schedules the next time.
-    pub(crate) fn announces(&mut self, now: Millis, settings: &Settings) -> bool {
+    pub(crate) fn take_due_announcement(&mut self, now: Millis, settings: &Settings) -> bool {
         let is_due = self.announce_at.is_some_and(|at| at <= now);
         if is_due {
             self.announce_at = Some(now + settings.fetch_timeout_ms / 2);
@@ -194,18 +200,19 @@ impl Leader {
     ) {
         // A voter that is down stays listed, so that an operator sees since when. Only entries for its former
         // directories are dropped.
-        let stays = |known: ReplicaKey| known.id != replica.id && voters.contains(known);
-        self.replicas.retain(|known, progress| {
-            now - progress.last_fetch_ms <= OBSERVER_SESSION_MS || stays(*known)
+        self.replicas.retain(|key, progress| {
+            let is_recent = now - progress.last_fetch_ms <= OBSERVER_SESSION_MS;
+            is_recent || (key.id != replica.id && voters.contains(*key))
         });
+
         if replica.id == settings.me.id || !voters.contains(replica) {
             return;
         }
         self.heard.insert(replica.id);
         self.heard.retain(|id| voters.get(*id).is_some());
         // A leader that has just been removed from the voters is no part of the majority.
-        let own = usize::from(voters.contains(settings.me));
-        if self.heard.len() + own > voters.len() / 2 {
+        let own_vote = usize::from(voters.contains(settings.me));
+        if self.heard.len() + own_vote > voters.len() / 2 {
             self.expect_followers(now, settings);
         }
     }
@@ -216,10 +223,11 @@ impl Leader {
         voters: &VoterSet,
         now: Millis,
     ) -> impl Iterator<Item = (ReplicaKey, Progress)> {
-        let all = self.replicas.iter().map(|(replica, progress)| (*replica, *progress));
-        all.filter(move |(replica, progress)| {
-            !voters.contains(*replica) && now - progress.last_fetch_ms <= OBSERVER_SESSION_MS
-        })
+        self.replicas.iter().map(|(replica, progress)| (*replica, *progress)).filter(
+            move |(replica, progress)| {
+                !voters.contains(*replica) && now - progress.last_fetch_ms <= OBSERVER_SESSION_MS
+            },
+        )
     }
 
     /// The other voters, those with the longest logs first.
@@ -246,10 +254,11 @@ impl Leader {
             self.high_watermark.is_none_or(|committed| committed > self.epoch_start),
             "the high watermark is set before a record of the leader's epoch is committed"
         );
+
         let first = self.waiting.front();
         let last = self.waiting.back();
         debug_assert!(
-            self.waiting.iter().is_sorted_by(|one, next| one.last < next.last),
+            self.waiting.iter().is_sorted_by(|previous, next| previous.last < next.last),
             "pending proposals are not in log order"
         );
         debug_assert!(
@@ -279,11 +288,10 @@ impl Leader {
 
     /// The progress of a voter, under whatever directory it fetches.
     fn voter(&self, voters: &VoterSet, key: ReplicaKey) -> Progress {
-        let of = self
-            .replicas
+        self.replicas
             .iter()
-            .filter(|(replica, _)| replica.id == key.id && voters.contains(**replica));
-        of.map(|(_, progress)| *progress)
+            .filter(|(replica, _)| replica.id == key.id && voters.contains(**replica))
+            .map(|(_, progress)| *progress)
             .max_by_key(|progress| progress.last_fetch_ms)
             .unwrap_or(Progress::UNKNOWN)
     }
@@ -296,19 +304,23 @@ impl Leader {
         me: ReplicaKey,
         synced: Offset,
     ) -> Option<Offset> {
-        let mut ends: Vec<Offset> = voters
-            .iter()
-            .map(
-                |voter| {
-                    if voter.key.id == me.id { synced } else { self.voter(voters, voter.key).end }
-                },
-            )
-            .collect();
+        let mut ends = Vec::with_capacity(voters.len());
+        for voter in voters.iter() {
+            let is_me = voter.key.id == me.id;
+            ends.push(if is_me { synced } else { self.voter(voters, voter.key).end });
+        }
         ends.sort_unstable_by(|a, b| b.cmp(a));
-        let held = synced.min(*ends.get(ends.len() / 2)?);
-        // Records of earlier epochs are committed only together with one of this epoch (Raft, section 5.4.2).
-        let moved = held > self.epoch_start && self.high_watermark.is_none_or(|old| old < held);
-        moved.then(|| *self.high_watermark.insert(held))
+        let majority_end = synced.min(*ends.get(ends.len() / 2)?);
+
+        // Records of earlier epochs are committed only together with one of this epoch (Raft,
+        // section 5.4.2).
+        let has_own_record = majority_end > self.epoch_start;
+        let is_higher = self.high_watermark.is_none_or(|old| old < majority_end);
+        if !has_own_record || !is_higher {
+            return None;
+        }
+        self.high_watermark = Some(majority_end);
+        Some(majority_end)
     }
 
     /// The voters and the observers with their progress, for DescribeQuorum. The leader itself is always up to date.

@@ -12,14 +12,16 @@ use crate::machine::{Machine, Settings};
 use crate::voters::{KRAFT_VERSIONS, Voter};
 use vltava_protocol::types::{Millis, Offset};
 
-/// This process's place among the committed voters, as far as it has seen it while it had caught up.
+/// This node's membership in the committed voter set, as far as this process has seen it while it
+/// was caught up. An *old entry* has this node's id with another directory id, as after a lost
+/// disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seat {
-    /// Neither this node nor its former self was seen among them.
+    /// Neither this node nor an old entry of it was seen among the voters.
     Unknown,
-    /// Its former self is a voter: the same node with another directory.
+    /// The voters have an old entry of this node.
     Former,
-    /// Its former self was removed, and the node has not joined yet.
+    /// The old entry was removed, and the node has not joined yet.
     Vacant,
     /// The node has been a voter. If it is none now, an operator has removed it.
     Held,
@@ -38,30 +40,33 @@ impl Settings {
     }
 }
 
-/// Whether a node may stand for election. One that was removed still may until it knows that its removal is committed:
-/// it may be the only one whose log is long enough.
+/// Whether a node may stand for election. A removed voter still may, until it knows that its
+/// removal is committed: it may be the only node whose log is long enough.
 pub(crate) fn may_stand(settings: &Settings, history: &History, committed: Option<Offset>) -> bool {
-    let is_removal_open = || {
-        history.voters_at().is_some_and(|at| committed.is_none_or(|end| at >= end))
-            && history.earlier_voters().is_some_and(|voters| voters.contains(settings.me))
-    };
-    history.voters().contains(settings.me) || is_removal_open()
+    if history.voters().contains(settings.me) {
+        return true;
+    }
+    let is_change_uncommitted =
+        history.voters_at().is_some_and(|offset| committed.is_none_or(|end| offset >= end));
+    is_change_uncommitted
+        && history.earlier_voters().is_some_and(|voters| voters.contains(settings.me))
 }
 
 impl Machine {
     /// Whether this node may stand for election.
-    pub(crate) fn stands(&self) -> bool {
+    pub(crate) fn may_stand_for_election(&self) -> bool {
         may_stand(&self.settings, &self.history, self.committed)
     }
 
-    /// The voters may have changed: a node that votes now begins to follow or to wait for an election, and one that
-    /// votes no more only observes. The vote that it has given in this epoch stays given.
-    pub(crate) fn follow_voters(&mut self, now: Millis) -> Vec<Effect> {
+    /// Adapts the role to the current voters. An observer that has become a voter follows the
+    /// leader or waits for an election, and a removed voter becomes an observer. A vote that the
+    /// node has given in this epoch stays given.
+    pub(crate) fn adapt_role_to_voters(&mut self, now: Millis) -> Vec<Effect> {
         let epoch = self.epoch();
         let voted = self.election_state().voted;
-        let stands = self.stands();
+        let may_stand = self.may_stand_for_election();
         let role = match &self.role {
-            Role::Observer(role) if stands => match &role.leader {
+            Role::Observer(role) if may_stand => match &role.leader {
                 Some(leader) => {
                     let leader = KnownLeader {
                         deadline: now + self.settings.fetch_timeout_ms,
@@ -74,38 +79,43 @@ impl Machine {
                     Role::Unattached(Unattached { epoch, voted, election_at })
                 }
             },
-            Role::Follower(role) if !stands => {
+            Role::Follower(role) if !may_stand => {
                 let leader = Some(role.leader.clone());
                 Role::Observer(Observer { epoch, leader, voted, is_leader_lost: false })
             }
-            Role::Unattached(_) | Role::Prospective(_) | Role::Candidate(_) if !stands => {
+            Role::Unattached(_) | Role::Prospective(_) | Role::Candidate(_) if !may_stand => {
                 Role::Observer(Observer { epoch, leader: None, voted, is_leader_lost: false })
             }
             _ => return Vec::new(),
         };
+
         let retry_at = self.retry_at;
-        let fetches = !matches!(self.role, Role::Prospective(_) | Role::Candidate(_));
-        let mut effects = self.enter(role);
+        let was_fetching = !matches!(self.role, Role::Prospective(_) | Role::Candidate(_));
+        let mut effects = self.enter_role(role);
         // Keep the fetch that is in flight or scheduled across the role change.
         self.retry_at = retry_at;
-        if !fetches {
+        if !was_fetching {
             effects.extend(self.fetch_now());
         }
         effects
     }
 
-    /// Notes this node's place among the voters. Old records of the log say nothing about it.
-    pub(crate) fn follow_seat(&mut self, now: Millis) {
+    /// Updates `seat` from the committed voters, with `controller.quorum.auto.format.enable`. Does
+    /// nothing until the node has caught up, because old records say nothing about the present.
+    pub(crate) fn update_seat(&mut self, now: Millis) {
         let is_current = matches!(self.role, Role::Leader(_))
             || (self.role.known_leader().is_some() && self.has_caught_up());
-        let Some(committed) = self.committed.filter(|_| is_current && self.settings.auto_format)
-        else {
+        if !is_current || !self.settings.auto_format {
             return;
-        };
-        let (me, Some(voters)) = (self.settings.me, self.history.at(committed).1) else { return };
+        }
+        let Some(committed) = self.committed else { return };
+        let (_, Some(voters)) = self.history.at(committed) else { return };
+        let me = self.settings.me;
+
         // A node that lags may learn with one response that it was added and removed.
         let since = self.seat_at.replace(committed).unwrap_or(committed);
         let was_voter = self.history.names(me, since..committed);
+
         self.seat = match (self.seat, voters.get(me.id)) {
             (Seat::Held, _) => Seat::Held,
             _ if was_voter => Seat::Held,
@@ -113,7 +123,9 @@ impl Machine {
             (_, Some(_)) => Seat::Former,
             (Seat::Former, None) => {
                 // The quorum is short of a voter now, so the request to join must not wait.
-                self.role.known_leader_mut().into_iter().for_each(|leader| leader.report_at = now);
+                if let Some(leader) = self.role.known_leader_mut() {
+                    leader.report_at = now;
+                }
                 Seat::Vacant
             }
             (seat, None) => seat,
@@ -129,25 +141,30 @@ impl Machine {
         }
     }
 
-    /// Whether this node looks after its own membership, and is on its way to become a voter.
+    /// Whether this controller is not a voter, and will make itself one
+    /// (`controller.quorum.auto.format.enable`).
     pub(crate) fn is_joining(&self) -> bool {
         let settings = &self.settings;
         let voters = self.history.voters();
-        // Before its first fetch a node does not know whether it has a former self.
-        let has_former_self =
+        // Before its first fetch, a node does not know whether the voters have an old entry of it.
+        let may_have_old_entry =
             self.seat != Seat::Held && (voters.is_empty() || voters.get(settings.me.id).is_some());
         settings.auto_format
             && settings.is_controller()
             && !voters.contains(settings.me)
-            && (self.wants_vote() || has_former_self)
+            && (self.wants_vote() || may_have_old_entry)
     }
 
     /// The request about its own voter entry (update, join or replace) that this node must send the leader, if any.
     fn report(&self) -> Option<Report> {
         let settings = &self.settings;
-        let leader = self.role.known_leader().filter(|_| settings.is_controller())?;
+        if !settings.is_controller() {
+            return None;
+        }
+        let leader = self.role.known_leader()?;
         // The leader cannot change the voters before it has a high watermark.
         leader.high_watermark?;
+
         let voters = self.history.voters();
         let is_dynamic = self.history.kraft_version() > 0;
         match &self.role {
@@ -155,10 +172,10 @@ impl Machine {
                 .is_outdated_by(&settings.voter(), settings.is_host_guessed)
                 .then_some(Report::Update),
             Role::Follower(_) => (!leader.knows_me).then_some(Report::Update),
-            // The former self leaves only when this node can take its place at once.
+            // The old entry is removed only when this node can take its place at once.
             Role::Observer(_) if is_dynamic && self.wants_vote() && self.has_caught_up() => {
-                let earlier = voters.get(settings.me.id).map(|voter| voter.key);
-                Some(earlier.map_or(Report::Join, Report::Replace))
+                let old_entry = voters.get(settings.me.id).map(|voter| voter.key);
+                Some(old_entry.map_or(Report::Join, Report::Replace))
             }
             _ => None,
         }
@@ -166,7 +183,8 @@ impl Machine {
 
     /// When this node next asks the leader to add or update its voter entry.
     pub(crate) fn report_at(&self) -> Option<Millis> {
-        self.report().and_then(|_| self.role.known_leader()).map(|leader| leader.report_at)
+        self.report()?;
+        self.role.known_leader().map(|leader| leader.report_at)
     }
 
     /// Asks the leader to add or update this node's voter entry, periodically until that takes effect.

@@ -56,7 +56,8 @@ pub struct Settings {
     pub is_host_guessed: bool,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
-    /// `controller.quorum.auto.format.enable`: the node replaces its former self, and stays out once it was removed.
+    /// `controller.quorum.auto.format.enable`: after losing its disk, the node replaces its old
+    /// voter entry. It does not join again once an operator has removed it.
     pub auto_format: bool,
     /// `controller.quorum.fetch.timeout.ms`.
     pub fetch_timeout_ms: Millis,
@@ -79,12 +80,13 @@ pub struct Machine {
     pub(super) role: Role,
     /// Everything before this offset is committed, and in the local log.
     pub(super) committed: Option<Offset>,
-    /// The end of the committed records that this log has lost by damage. A candidate needs them to get its vote.
+    /// The end of the committed records that this log has lost by damage. A candidate gets this
+    /// node's vote only if its log reaches as far.
     pub(super) lost: OffsetAndEpoch,
     /// When to fetch again, during the backoff after a failed fetch.
     pub(super) retry_at: Option<Millis>,
     pub(super) seat: Seat,
-    /// The end of the committed records from which `seat` is known.
+    /// The committed offset at which `seat` was last updated.
     pub(super) seat_at: Option<Offset>,
     pub(super) random: Random,
 }
@@ -100,22 +102,17 @@ impl Machine {
         now: Millis,
     ) -> Self {
         let epoch = state.epoch.max(shape.last_epoch());
-        let role = Role::Resigned(Resigned { epoch, election_at: None });
-        let lost = OffsetAndEpoch::default();
-        let committed = None;
-        let retry_at = None;
-        let seat = Seat::Unknown;
-        let seat_at = None;
         let mut machine = Self {
             settings,
             history,
             shape,
-            role,
-            committed,
-            lost,
-            retry_at,
-            seat,
-            seat_at,
+            // A placeholder: choosing the real role needs the machine's random numbers.
+            role: Role::Resigned(Resigned { epoch, election_at: None }),
+            committed: None,
+            lost: OffsetAndEpoch::default(),
+            retry_at: None,
+            seat: Seat::Unknown,
+            seat_at: None,
             random,
         };
         machine.role = machine.first_role(epoch, state, now);
@@ -127,14 +124,16 @@ impl Machine {
         Self { lost, ..self }
     }
 
+    /// The role in which the node starts, by its stored election state.
     fn first_role(&mut self, epoch: LeaderEpoch, state: ElectionState, now: Millis) -> Role {
         let me = self.settings.me;
-        // The log has a later epoch than the election state file, so the file's state is obsolete.
+        // If the log has a later epoch than the election state file, the file's state is obsolete.
         let state = if state.epoch == epoch { state } else { ElectionState::default() };
         if !may_stand(&self.settings, &self.history, None) {
             let voted = state.voted;
             return Role::Observer(Observer { epoch, leader: None, voted, is_leader_lost: false });
         }
+
         let election_at = now + self.election_timeout();
         match state.leader_id {
             // This node was the leader. It may have lost unsynced records, so it must not lead again in that epoch.
@@ -242,19 +241,21 @@ impl Machine {
     /// # Panics
     /// When an invariant of the quorum is broken: then this node must not go on.
     pub(crate) fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
-        self.with_invariant_checks(|machine| machine.take_in(event, now))
+        self.with_invariant_checks(|machine| machine.handle_event(event, now))
     }
 
     /// Runs `change` on the machine, then asserts the invariants.
     pub(super) fn with_invariant_checks<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
-        let led = matches!(self.role, Role::Leader(_));
+        let was_leader = matches!(self.role, Role::Leader(_));
         let epoch = self.epoch();
         let committed = self.committed;
         let outcome = change(self);
+
         assert!(self.epoch() >= epoch, "the epoch went back from {epoch} to {}", self.epoch());
         assert!(self.committed >= committed, "the committed offset went back");
         assert!(
-            !led || self.epoch() > epoch
+            !was_leader
+                || self.epoch() > epoch
                 || matches!(self.role, Role::Leader(_) | Role::Resigned(_)),
             "the leader of epoch {epoch} took a role other than resigned in the same epoch"
         );
@@ -272,14 +273,17 @@ impl Machine {
         outcome
     }
 
-    fn take_in(&mut self, event: Event, now: Millis) -> Vec<Effect> {
-        let mut effects = self.react(event, now);
-        effects.extend(self.follow_voters(now));
-        self.follow_seat(now);
+    /// Handles the event, then adapts the node's role and membership, as the voters may have
+    /// changed.
+    fn handle_event(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+        let mut effects = self.dispatch_event(event, now);
+        effects.extend(self.adapt_role_to_voters(now));
+        self.update_seat(now);
         effects
     }
 
-    fn react(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+    /// Passes the event to its handler.
+    fn dispatch_event(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         match event {
             Event::Start => self.start(now),
             Event::Tick => self.tick(now),
@@ -316,7 +320,7 @@ impl Machine {
             Event::Voted { voter, epoch, pre_vote, vote } => {
                 self.voted(voter, epoch, pre_vote, vote, now)
             }
-            Event::LeaderNamed(leader) => self.learn(leader, now),
+            Event::LeaderNamed(leader) => self.learn_leader(leader, now),
             Event::ChangeVoters { ticket, change } => self.change_voters(ticket, change, now),
             Event::VersionsOf { ticket, versions } => self.versions_known(ticket, versions, now),
             Event::WriteVoters { ticket, epoch, first, upgrade } => {
@@ -335,11 +339,12 @@ impl Machine {
     /// Starts the machine. A sole voter leads at once, in a new epoch: it may have led the last one, and lost the end
     /// of its log. It waits if it has lost committed records, which may name other voters.
     fn start(&mut self, now: Millis) -> Vec<Effect> {
-        if self.voters().is_only(self.settings.me) && self.may_lead_from(self.shape.end()) {
+        if self.voters().is_only(self.settings.me) && self.covers_lost_records(self.shape.end()) {
             let candidate = Candidate::unopposed(self.epoch() + 1, self.ballot());
             self.role = Role::Candidate(candidate);
-            return self.lead(now);
+            return self.become_leader(now);
         }
+
         let mut effects = vec![Effect::Publish(self.leader())];
         if let Role::Resigned(Resigned { epoch, .. }) = self.role {
             // Tell the other voters of the resignation: those that missed the restart would wait for this node.
@@ -350,6 +355,8 @@ impl Machine {
         effects
     }
 
+    /// Handles one deadline that has passed. If more are due, the actor ticks again, because
+    /// [`Self::next_wake`] still returns them.
     fn tick(&mut self, now: Millis) -> Vec<Effect> {
         if let Some(effects) = self.expire_change(now) {
             return effects;
@@ -357,18 +364,20 @@ impl Machine {
         if let Some(report) = self.report_when_due(now) {
             return vec![report];
         }
+
         match &mut self.role {
-            Role::Unattached(Unattached { election_at: at, .. })
-            | Role::Candidate(Candidate { election_at: at, .. })
-            | Role::Follower(Follower { leader: KnownLeader { deadline: at, .. }, .. })
-                if *at <= now =>
+            Role::Unattached(Unattached { election_at: deadline, .. })
+            | Role::Candidate(Candidate { election_at: deadline, .. })
+            | Role::Follower(Follower { leader: KnownLeader { deadline, .. }, .. })
+                if *deadline <= now =>
             {
                 self.ask_for_pre_votes(now)
             }
-            Role::Prospective(role) if role.election_at <= now => self.give_up(now),
-            Role::Resigned(Resigned { election_at: Some(at), .. }) if *at <= now => {
+            Role::Prospective(role) if role.election_at <= now => self.abandon_pre_vote(now),
+            Role::Resigned(Resigned { election_at: Some(deadline), .. }) if *deadline <= now => {
                 self.return_from_resignation(now)
             }
+            // An observer cannot stand for election, so it asks the other nodes for the leader.
             Role::Observer(role)
                 if role.leader.as_ref().is_some_and(|leader| leader.deadline <= now) =>
             {
@@ -383,11 +392,12 @@ impl Machine {
                 );
                 self.resign(now)
             }
+            // This leader was removed from the voters, and its controller has not resigned in time.
             Role::Leader(leader) if leader.leaves_at.is_some_and(|at| at <= now) => {
                 self.resign(now)
             }
             Role::Leader(leader) => {
-                if leader.announces(now, &self.settings) {
+                if leader.take_due_announcement(now, &self.settings) {
                     return vec![Effect::BeginEpoch {
                         epoch: self.epoch(),
                         to: self.other_voters(),
@@ -402,6 +412,8 @@ impl Machine {
         }
     }
 
+    /// Assigns offsets to `count` proposed records, or refuses them. `epoch` and `first` are the
+    /// epoch and the next offset that the proposer expects.
     fn propose(
         &mut self,
         ticket: u64,
@@ -419,6 +431,7 @@ impl Machine {
         if count <= 0 {
             return refuse(ErrorCode::InvalidRequest);
         }
+
         let epoch = leader.epoch;
         let first = self.shape.append(epoch, count);
         leader.waiting.push_back(Waiting { ticket, last: first + count - 1 });
@@ -447,6 +460,7 @@ impl Machine {
         else {
             return Vec::new();
         };
+
         self.committed = Some(high_watermark);
         let mut effects = vec![Effect::Advance(high_watermark)];
         while let Some(&Waiting { ticket, last }) = leader.waiting.front()
@@ -455,11 +469,12 @@ impl Machine {
             leader.waiting.pop_front();
             effects.push(Effect::Committed { ticket, last });
         }
-        effects.extend(self.settle_change(now));
+        effects.extend(self.complete_committed_change(now));
         effects
     }
 
-    /// Compares a fetching replica's log with this one, and records the replica's progress.
+    /// Compares the log of a fetcher at `position` with this one. If they agree, records the
+    /// progress of `replica`, which may commit records. `replica` is `None` if it is not tracked.
     pub(crate) fn fetch(
         &mut self,
         replica: Option<ReplicaKey>,
@@ -474,8 +489,9 @@ impl Machine {
             // A diverging log does not count towards a commit: its end is about to be truncated.
             let compared = machine.shape.compare(position);
             let mut effects = Vec::new();
-            if let (Compared::Same, Some(replica), Role::Leader(leader)) =
-                (compared, replica, &mut machine.role)
+            if compared == Compared::Same
+                && let Some(replica) = replica
+                && let Role::Leader(leader) = &mut machine.role
             {
                 leader.fetched(replica, position.offset, machine.shape.end, now);
                 leader.heard_from(replica, machine.history.voters(), now, &machine.settings);
@@ -486,7 +502,8 @@ impl Machine {
         })
     }
 
-    /// Checks a request for a part of a snapshot. A voter that fetches one follows the leader.
+    /// Checks a request for a part of a snapshot. Like a fetch of the log, it shows the leader that
+    /// the voter still follows it.
     pub(crate) fn fetch_snapshot(
         &mut self,
         replica: Option<ReplicaKey>,
@@ -503,6 +520,7 @@ impl Machine {
     /// Checks that this node leads in the epoch that a request names.
     pub(super) fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         match (&self.role, epoch.cmp(&self.epoch())) {
+            // The node is stopping.
             (Role::Resigned(Resigned { election_at: None, .. }), _) => {
                 Err(ErrorCode::BrokerNotAvailable)
             }
@@ -526,10 +544,10 @@ impl Machine {
     /// A random timeout, as in Kafka: between one and two times `controller.quorum.election.timeout.ms`.
     pub(super) fn election_timeout(&mut self) -> Millis {
         let timeout_ms = self.settings.election_timeout_ms.max(1);
-        timeout_ms + self.below(timeout_ms)
+        timeout_ms + self.random_below(timeout_ms)
     }
 
-    pub(super) fn below(&mut self, bound: Millis) -> Millis {
+    pub(super) fn random_below(&mut self, bound: Millis) -> Millis {
         let bound = usize::try_from(bound).unwrap_or(1).max(1);
         Millis::try_from(self.random.below(bound)).unwrap_or(0)
     }

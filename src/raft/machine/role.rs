@@ -23,17 +23,17 @@ use crate::voters::{ReplicaKey, VoterSet};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
-/// The votes of one election.
+/// The votes of one election: for each voter, whether it has granted its vote, or `None` so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ballot(BTreeMap<NodeId, Option<bool>>);
 
 impl Ballot {
-    /// An election among `voters`, in which `own` votes for itself.
-    pub(crate) fn new(voters: &VoterSet, own: NodeId) -> Self {
+    /// An election among `voters`, in which `candidate` votes for itself.
+    pub(crate) fn new(voters: &VoterSet, candidate: NodeId) -> Self {
         Self(
             voters
                 .iter()
-                .map(|voter| (voter.key.id, (voter.key.id == own).then_some(true)))
+                .map(|voter| (voter.key.id, (voter.key.id == candidate).then_some(true)))
                 .collect_map(),
         )
     }
@@ -132,7 +132,7 @@ pub(crate) struct Prospective {
 pub(crate) struct Candidate {
     /// The epoch in which the candidate stands.
     pub epoch: LeaderEpoch,
-    /// The votes.
+    /// The votes received so far.
     pub ballot: Ballot,
     /// How many elections in a row were tried.
     pub retries: u32,
@@ -249,14 +249,14 @@ impl Candidate {
     /// Asks for pre-votes until `election_at`.
     pub(crate) fn to_prospective(
         &self,
-        own: ReplicaKey,
+        me: ReplicaKey,
         ballot: Ballot,
         election_at: Millis,
     ) -> Prospective {
         Prospective {
             epoch: self.epoch,
             leader_id: None,
-            voted: Some(own),
+            voted: Some(me),
             ballot,
             retries: self.retries + 1,
             election_at,

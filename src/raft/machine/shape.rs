@@ -68,6 +68,7 @@ impl Shape {
             self.synced,
             self.end
         );
+
         let mut pairs = self.epochs.iter().zip(self.epochs.iter().skip(1));
         let ascend = pairs.all(|(before, after)| before.0 < after.0 && before.1 <= after.1);
         debug_assert!(
@@ -136,12 +137,12 @@ impl Shape {
         };
     }
 
-    /// Where the largest epoch up to `epoch` ends.
-    fn end_of(&self, epoch: LeaderEpoch) -> OffsetAndEpoch {
+    /// Returns the largest epoch of this log that is not above `epoch`, with its end offset.
+    fn epoch_end(&self, epoch: LeaderEpoch) -> OffsetAndEpoch {
         match self.epochs.iter().rposition(|&(known, _)| known <= epoch) {
-            Some(at) => {
-                let end = self.epochs.get(at + 1).map_or(self.end, |&(_, next)| next);
-                OffsetAndEpoch::new(end, self.epochs[at].0)
+            Some(index) => {
+                let end = self.epochs.get(index + 1).map_or(self.end, |&(_, next)| next);
+                OffsetAndEpoch::new(end, self.epochs[index].0)
             }
             // The log may begin before the first known epoch: after a restart it begins with a whole segment again.
             None => OffsetAndEpoch::new(
@@ -154,20 +155,24 @@ impl Shape {
     /// Compares this log with that of a fetcher at `position` (KIP-595, KIP-630).
     pub(crate) fn compare(&self, position: OffsetAndEpoch) -> Compared {
         let OffsetAndEpoch { offset, epoch } = position;
-        // Below the log's start there are only snapshots. At the start a fetcher can go on only if it has the records
-        // of the oldest snapshot's last epoch. An empty log gets the latest snapshot even if all records are here: that
-        // is faster.
-        if let Some((oldest, latest)) = self.snapshots
-            && (offset < self.start
-                || (offset == 0 && latest.offset != 0)
-                || (offset == self.start && self.start != 0 && epoch != oldest.epoch)
-                || epoch < oldest.epoch)
-        {
-            return Compared::Snapshot(latest);
+
+        if let Some((oldest, latest)) = self.snapshots {
+            let needs_deleted_records = offset < self.start || epoch < oldest.epoch;
+            // An empty log gets the snapshot even if all records are here, because that is faster.
+            let is_empty = offset == 0 && latest.offset != 0;
+            // At the log's start, the fetcher's last record must be of the oldest snapshot's epoch.
+            let differs_at_start = offset == self.start && self.start != 0 && epoch != oldest.epoch;
+            if needs_deleted_records || is_empty || differs_at_start {
+                return Compared::Snapshot(latest);
+            }
         }
-        let end = self.end_of(epoch);
-        // The fetcher has an epoch that this log lacks, or more records of an epoch than this log has.
-        if (end.epoch != epoch && !(offset == self.start && offset != 0)) || end.offset < offset {
+
+        // The fetcher diverges if it has an epoch that this log lacks, or more records of an epoch.
+        // At the start of a cleaned log, its last record is not here, so its epoch cannot be found.
+        let end = self.epoch_end(epoch);
+        let is_at_cleaned_start = offset == self.start && offset != 0;
+        let has_unknown_epoch = end.epoch != epoch && !is_at_cleaned_start;
+        if has_unknown_epoch || end.offset < offset {
             Compared::Diverging(end)
         } else {
             Compared::Same

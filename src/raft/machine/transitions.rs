@@ -11,36 +11,40 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId};
 
 impl Machine {
-    /// Handles another node's claim about the leader. Returns effects if that changed anything, the next fetch
-    /// included.
-    pub(crate) fn learn(&mut self, named: LeaderAndEpoch, now: Millis) -> Vec<Effect> {
+    /// Handles the leader and epoch that another node has named. If they are news, changes the
+    /// role, and returns the effects with the next fetch. Otherwise returns no effects.
+    pub(crate) fn learn_leader(&mut self, named: LeaderAndEpoch, now: Millis) -> Vec<Effect> {
         let me = self.settings.me;
-        let other = named.leader_id.filter(|id| *id != me.id);
+        let other_leader = named.leader_id.filter(|id| *id != me.id);
         let is_news = match &self.role {
+            // The node is stopping.
             Role::Resigned(Resigned { election_at: None, .. }) => false,
             role if named.epoch != role.epoch() => named.epoch > role.epoch(),
+            // Within the same epoch, only a node that knows no leader has anything to learn.
             Role::Leader(_) | Role::Resigned(_) | Role::Follower(_) => false,
-            _ => other.is_some() && self.leader().leader_id.is_none(),
+            _ => other_leader.is_some() && self.leader().leader_id.is_none(),
         };
         if !is_news {
             return Vec::new();
         }
+
         let epoch = named.epoch;
-        let role = match other {
+        let role = match other_leader {
             Some(leader_id) => self.follower(epoch, leader_id, now),
             // If this node is named as leader of an epoch that it has forgotten, assume that it voted for itself.
-            None => self.unattached(epoch, named.leader_id.map(|_| me), now),
+            None => self.unattached(epoch, named.leader_id.is_some().then_some(me), now),
         };
-        let mut effects = self.enter(role);
+        let mut effects = self.enter_role(role);
         effects.extend(self.fetch_now());
         effects
     }
 
+    /// The role that follows `leader_id`: `Follower` for a voter, otherwise `Observer`.
     fn follower(&self, epoch: LeaderEpoch, leader_id: NodeId, now: Millis) -> Role {
         let leader = KnownLeader::new(leader_id, now + self.settings.fetch_timeout_ms);
         // A vote stays given for as long as the epoch lasts.
-        let voted = self.election_state().voted.filter(|_| epoch == self.epoch());
-        if !self.stands() {
+        let voted = if epoch == self.epoch() { self.election_state().voted } else { None };
+        if !self.may_stand_for_election() {
             let leader = Some(leader);
             return Role::Observer(Observer { epoch, leader, voted, is_leader_lost: false });
         }
@@ -55,7 +59,7 @@ impl Machine {
         voted: Option<ReplicaKey>,
         now: Millis,
     ) -> Role {
-        if !self.stands() {
+        if !self.may_stand_for_election() {
             return Role::Observer(Observer { epoch, leader: None, voted, is_leader_lost: false });
         }
         let election_at = match &self.role {
@@ -71,38 +75,39 @@ impl Machine {
     ///
     /// A leader drops the unsynced records of its own epoch: nothing depends on them, and some may not even be written.
     /// Records of earlier epochs stay: a sole voter leads before its first sync, and they may be committed.
-    pub(crate) fn enter(&mut self, role: Role) -> Vec<Effect> {
-        let known = self.leader();
-        let written = self.election_state();
-        let mut left = Vec::new();
+    pub(crate) fn enter_role(&mut self, role: Role) -> Vec<Effect> {
+        let old_leader = self.leader();
+        let old_state = self.election_state();
+        let mut cleanup = Vec::new();
         if let Role::Leader(leader) = &mut self.role {
-            left.extend(leader.waiting.drain(..).map(refuse));
-            left.extend(abandon(leader.change.take()));
+            cleanup.extend(leader.waiting.drain(..).map(refuse));
+            cleanup.extend(abandon(leader.change.take()));
             let kept = self.shape.synced.max(leader.epoch_start);
             if kept < self.shape.end {
                 self.shape.truncate(kept);
                 self.history.truncate(self.shape.end);
-                left.push(Effect::Truncate(self.shape.end));
+                cleanup.push(Effect::Truncate(self.shape.end));
             }
         }
+
         self.retry_at = None;
         self.role = role;
         let leader = self.leader();
         let state = self.election_state();
-        let is_new_leader = state.leader_id.is_some() && state.leader_id != written.leader_id;
+        let is_new_leader = state.leader_id.is_some() && state.leader_id != old_state.leader_id;
         let mut effects = Vec::new();
-        if (state.epoch, state.voted) != (written.epoch, written.voted) || is_new_leader {
+        if (state.epoch, state.voted) != (old_state.epoch, old_state.voted) || is_new_leader {
             effects.push(Effect::WriteState(state));
         }
-        effects.extend(left);
-        if leader != known {
+        effects.extend(cleanup);
+        if leader != old_leader {
             effects.push(Effect::Publish(leader));
         }
         effects
     }
 }
 
-/// A proposal that waits for its commit is refused: the record may be committed all the same.
+/// Refuses a proposal that waits for its commit. Its records may be committed all the same.
 pub(crate) const fn refuse(waiting: Waiting) -> Effect {
     Effect::Refuse { ticket: waiting.ticket, code: ErrorCode::NotController }
 }

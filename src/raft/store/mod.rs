@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::batch::{self, Decoded};
-use crate::control::{Control, voters_of};
+use crate::control::{Control, voters_from_record};
 use crate::events::CommittedBatch;
 use crate::lineage::Lineage;
 use crate::lineage::ledger::{Ledger, Stored};
@@ -74,6 +74,7 @@ pub struct Store {
     dir: PathBuf,
     log: Log,
     settings: StoreSettings,
+    /// The snapshots in the directory, oldest first.
     snapshots: Vec<SnapshotId>,
     ledger: Ledger,
 }
@@ -83,8 +84,8 @@ const fn position(id: SnapshotId) -> OffsetAndEpoch {
 }
 
 /// The snapshot that a position names.
-pub(crate) const fn snapshot_id(at: OffsetAndEpoch) -> SnapshotId {
-    SnapshotId { offset: at.offset, epoch: at.epoch }
+pub(crate) const fn snapshot_id(position: OffsetAndEpoch) -> SnapshotId {
+    SnapshotId { offset: position.offset, epoch: position.epoch }
 }
 
 impl Store {
@@ -104,6 +105,7 @@ impl Store {
         if files.list(&dir).is_err() {
             files.create_dir(&dir).map_err(Error::io(dir.display()))?;
         }
+
         // On a full disk the first commit tries again.
         let _ = Ledger::create(&*files, &dir);
         // An earlier process may have died between a rename and its sync. No vote or snapshot is read before its name
@@ -115,7 +117,8 @@ impl Store {
         if let Err(error) = files.make_private(&dir) {
             tracing::warn!(path = %dir.display(), %error, "other users of this machine may be able to read the metadata");
         }
-        name_topic(&*files, &dir)?;
+        write_topic_id(&*files, &dir)?;
+
         let snapshots = snapshot::list(&*files, &dir)?;
         let latest = snapshots.last().copied();
         let log_settings = LogSettings {
@@ -128,6 +131,7 @@ impl Store {
             max_message_bytes: u32::MAX,
             ..LogSettings::default()
         };
+
         let options = OpenOptions {
             // The records that a snapshot covers were on the disk before it was written.
             recovery_point: latest.map_or(0, |id| id.offset),
@@ -140,34 +144,36 @@ impl Store {
         };
         let log = Log::open(files.clone(), &dir, partition, Arc::new(log_settings), &options)?;
         let mut store = Self { files, dir, log, settings, snapshots, ledger: Ledger::default() };
+
         // This process has locked the directory, so no snapshot is being written.
         store.remove_leftovers()?;
         // The process died after renaming a fetched snapshot, but before resetting the log.
         if let Some(latest) = latest.filter(|latest| latest.offset > store.log.log_end_offset()) {
             store.restart_at(position(latest), now)?;
         }
-        store.check_whole()?;
+        store.check_no_gap()?;
+
         store.ledger = Ledger::read(&*store.files, &store.dir, latest.unwrap_or_default())?;
         let history = store.read_history()?;
         let opened = Opened { state: store.read_state()?, shape: store.shape(), history };
         Ok((store, opened))
     }
 
-    /// About how many bytes of the log no snapshot covers.
+    /// The approximate number of bytes in the log after the end of the latest snapshot.
     pub(crate) fn uncovered_bytes(&self) -> u64 {
         let covered = self.snapshots.last().map_or(0, |latest| latest.offset);
         let segments = self.log.view().segments();
         let first =
             segments.partition_point(|segment| segment.base_offset() <= covered).saturating_sub(1);
-        let at =
+        let first_batch =
             segments.get(first).and_then(|segment| segment.locate(covered, segment.size()).ok()?);
-        let before = at.map_or(0, |found| found.position);
+        let covered_bytes = first_batch.map_or(0, |batch| batch.position);
         segments
             .iter()
             .skip(first)
             .map(|segment| segment.size())
             .sum::<u64>()
-            .saturating_sub(before)
+            .saturating_sub(covered_bytes)
     }
 
     /// The log's writer.
@@ -201,15 +207,17 @@ impl Store {
     fn remove_leftovers(&self) -> Result<(), Error> {
         for entry in self.files.list(&self.dir)? {
             let name = &entry.name;
-            let half = name.ends_with(".checkpoint.part") || name.ends_with(".checkpoint.tmp");
-            if half || name.ends_with(".checkpoint.deleted") {
+            let is_partial =
+                name.ends_with(".checkpoint.part") || name.ends_with(".checkpoint.tmp");
+            if is_partial || name.ends_with(".checkpoint.deleted") {
                 remove_if_there(&*self.files, &self.dir.join(name))?;
             }
         }
         Ok(())
     }
 
-    fn check_whole(&self) -> Result<(), Error> {
+    /// Checks that no records are missing between the latest snapshot and the start of the log.
+    fn check_no_gap(&self) -> Result<(), Error> {
         let start = self.log.log_start_offset();
         let covered = self.snapshots.last().map_or(0, |latest| latest.offset);
         if start > covered {
@@ -226,8 +234,13 @@ impl Store {
         let start = self.log.log_start_offset();
         let end = self.log.log_end_offset();
         let epochs = self.log.view().epochs();
-        // An empty log continues from its snapshot. After a crash the epoch file may still describe the previous log.
-        let epochs = epochs.entries().iter().filter(|_| start < end);
+        // An empty log continues from its snapshot. After a crash the epoch file may still describe
+        // the previous log.
+        let epochs = if start < end {
+            epochs.entries().iter().map(|entry| (entry.epoch, entry.start_offset)).collect()
+        } else {
+            Vec::new()
+        };
         // A log that was reset to a snapshot does not continue the older snapshots.
         let oldest = self.snapshots.iter().find(|id| id.offset >= start);
         let ends = oldest.zip(self.snapshots.last());
@@ -235,12 +248,12 @@ impl Store {
             start,
             end,
             synced: self.log.recovery_point().min(end),
-            epochs: epochs.map(|entry| (entry.epoch, entry.start_offset)).collect(),
+            epochs,
             snapshots: ends.map(|(oldest, latest)| (position(*oldest), position(*latest))),
         }
     }
 
-    /// The voters of the latest snapshot and of the log since.
+    /// Rebuilds the voter history from the latest snapshot, and the control records after it.
     fn read_history(&self) -> Result<History, Error> {
         let mut history = History::default();
         let mut from = self.log.log_start_offset();
@@ -253,9 +266,10 @@ impl Store {
                 }
                 contents => contents?,
             };
-            history.restart_at(latest.offset, &control_of(contents));
+            history.restart_at(latest.offset, &control_records(contents));
             from = from.max(latest.offset);
         }
+
         while from < end {
             let data = self.log.view().read(from, READ_BYTES, true, end)?;
             for (offset, control) in batch::control(&data.to_vec()?)? {
@@ -299,15 +313,19 @@ impl Store {
     /// Appends whole batches that have their offsets and epochs.
     pub(crate) fn append(&mut self, batches: &Bytes, now: Millis) -> Result<(), Error> {
         let outcome = self.log.append_as_follower(batches, NONE, now).map(drop);
+
+        // Even after an error, the first batches may be in the log.
         let end = self.log.log_end_offset();
-        let written =
-            split(batches).map_while(Result::ok).filter(|one| one.header().base_offset < end);
-        written.for_each(|batch| self.ledger.append(&batch));
+        for batch in split(batches).map_while(Result::ok) {
+            if batch.header().base_offset < end {
+                self.ledger.append(&batch);
+            }
+        }
         outcome
     }
 
-    /// The sync that makes all of the log durable. After a sync that found no room, the unsynced files are written
-    /// again first.
+    /// Returns the task that syncs the whole log; `None` if nothing needs a sync. If an earlier
+    /// sync failed on a full disk, the unsynced files are written again first.
     pub(crate) fn prepare_flush(&mut self) -> Result<Option<FlushTask>, Error> {
         self.log.rewrite_unsynced()?;
         self.log.prepare_flush(self.log.log_end_offset())
@@ -324,8 +342,9 @@ impl Store {
         Ok(self.log.log_end_offset())
     }
 
-    /// Truncates the log. Snapshots that reach further contain records that were lost for good. They are deleted first,
-    /// or the next start would continue from them. True if there were any.
+    /// Truncates the log at `to`. Snapshots that reach further contain records that were lost for
+    /// good. They are deleted first, or the next start would continue from them. Returns `true` if
+    /// there were such snapshots.
     pub(crate) fn truncate(&mut self, to: Offset, now: Millis) -> Result<bool, Error> {
         let kept = self.snapshots.partition_point(|id| id.offset <= to);
         let covered = self.snapshots[..kept].last().map_or(0, |latest| latest.offset);
@@ -334,11 +353,15 @@ impl Store {
             // because it cannot be opened without them.
             self.log.truncate_fully_and_start_at(0, now)?;
         }
+
         let beyond = self.snapshots.split_off(kept);
-        beyond.iter().try_for_each(|id| snapshot::remove(&*self.files, &self.dir, *id))?;
+        for id in &beyond {
+            snapshot::remove(&*self.files, &self.dir, *id)?;
+        }
         if !beyond.is_empty() {
             self.files.fsync_dir(&self.dir)?;
         }
+
         self.log.truncate_to(to, now)?;
         self.ledger.truncate(self.log.log_end_offset());
         Ok(!beyond.is_empty())
@@ -361,7 +384,8 @@ impl Store {
         self.log.set_high_watermark(offset);
     }
 
-    /// Some of the batches from `from` on, up to `up_to`; none at the end.
+    /// Reads about [`READ_BYTES`] of batches between the offsets `from` and `up_to`. The result is
+    /// empty at the end.
     ///
     /// Errors: `Io`, `Corrupt`.
     pub(crate) fn read(&self, from: Offset, up_to: Offset) -> Result<Vec<Decoded>, Error> {
@@ -377,8 +401,9 @@ impl Store {
         Ok(batches)
     }
 
-    /// The metadata as committed up to `high_watermark`: the latest snapshot before it, and the log since. If a
-    /// transaction is open there, the state before that transaction.
+    /// Builds the image of the metadata that is committed up to `high_watermark`, from the latest
+    /// snapshot before it and the log since. If a metadata transaction is open at that offset, the
+    /// image has the state before the transaction.
     ///
     /// Errors: `Io`, `Corrupt`.
     pub(crate) fn load(&self, high_watermark: Offset) -> Result<Image, Error> {
@@ -390,6 +415,7 @@ impl Store {
             loader = Loader::new(snapshot::image(&bytes, id)?.0);
             from = id.offset;
         }
+
         let mut end = None;
         while from < high_watermark {
             let batches = self.read(from, high_watermark)?;
@@ -400,15 +426,17 @@ impl Store {
             }
             from = last + 1;
         }
-        Ok(end
-            .and_then(|end| loader.take(end))
-            .map_or_else(|| loader.image().clone(), |(image, _)| image))
+
+        match end.and_then(|end| loader.take(end)) {
+            Some((image, _)) => Ok(image),
+            None => Ok(loader.image().clone()),
+        }
     }
 
     /// Takes note of a snapshot that was written into the directory.
     pub(crate) fn add_snapshot(&mut self, id: SnapshotId) {
-        if let Err(at) = self.snapshots.binary_search(&id) {
-            self.snapshots.insert(at, id);
+        if let Err(index) = self.snapshots.binary_search(&id) {
+            self.snapshots.insert(index, id);
         }
         if self.snapshots.last() == Some(&id) {
             self.ledger.cover(&*self.files, &self.dir, id);
@@ -420,15 +448,20 @@ impl Store {
         &self.snapshots
     }
 
-    /// Deletes the oldest snapshots, and the log that the next one covers, while there is too much or it is too old.
-    /// Snapshots that end before the log begins are deleted in any case, because it does not continue them. The latest
-    /// snapshot stays. Returns the log's new start and the oldest snapshot left, if anything was deleted.
+    /// Applies retention: while the files are too large or the oldest snapshot is too old, deletes
+    /// that snapshot and the part of the log that the next snapshot covers. Snapshots that end
+    /// before the log begins are deleted in any case, because the log does not continue them. The
+    /// latest snapshot stays.
+    ///
+    /// Returns the log's new start and the oldest remaining snapshot, if anything was deleted.
     ///
     /// Errors: `Io`.
     pub(crate) fn clean(&mut self, now: Millis) -> Result<Option<(Offset, OffsetAndEpoch)>, Error> {
         let mut changed = None;
         while let [oldest, next, ..] = self.snapshots[..] {
-            if oldest.offset >= self.log.log_start_offset() && !self.is_excess(oldest, now)? {
+            if oldest.offset >= self.log.log_start_offset()
+                && !self.exceeds_retention(oldest, now)?
+            {
                 break;
             }
             // First the log, then the snapshot: a crash in between leaves only a harmless extra snapshot.
@@ -441,16 +474,19 @@ impl Store {
         Ok(changed)
     }
 
-    fn is_excess(&self, oldest: SnapshotId, now: Millis) -> Result<bool, Error> {
-        if let Ok(most) = u64::try_from(self.settings.retention_bytes) {
+    /// Whether the log and its snapshots together are too large, or the snapshot `oldest` is too
+    /// old.
+    fn exceeds_retention(&self, oldest: SnapshotId, now: Millis) -> Result<bool, Error> {
+        if let Ok(max_bytes) = u64::try_from(self.settings.retention_bytes) {
             let mut size = self.log.size();
             for id in &self.snapshots {
                 size += self.files.len(&self.dir.join(id.file_name()))?;
             }
-            if size > most {
+            if size > max_bytes {
                 return Ok(true);
             }
         }
+
         if self.settings.retention_ms < 0 {
             return Ok(false);
         }
@@ -464,7 +500,7 @@ impl Store {
         }
     }
 
-    /// A file that a snapshot is fetched into, piece by piece.
+    /// Creates the file into which the snapshot `id` is downloaded.
     pub(crate) fn begin_snapshot(&self, id: SnapshotId) -> Result<Arc<dyn File>, Error> {
         // Delete the partial files of abandoned snapshot fetches: the node may run for years without a restart.
         for entry in self.files.list(&self.dir)? {
@@ -472,15 +508,17 @@ impl Store {
                 remove_if_there(&*self.files, &self.dir.join(&entry.name))?;
             }
         }
-        let path = self.part(id);
+        let path = self.part_path(id);
         self.files.create(&path).map_err(Error::io(path.display()))
     }
 
-    fn part(&self, id: SnapshotId) -> PathBuf {
+    fn part_path(&self, id: SnapshotId) -> PathBuf {
         self.dir.join(format!("{}.part", id.file_name()))
     }
 
-    /// Completes a fetched snapshot: checks it, and restarts the log at its end. Returns its control records.
+    /// Installs a downloaded snapshot: checks and syncs it, gives it its final name, and restarts
+    /// the log at its end. `offered` is the leader's lineage. Returns the snapshot's control
+    /// records.
     ///
     /// Errors: `Corrupt` if it is not whole, `Io`.
     pub(crate) fn finish_snapshot(
@@ -489,16 +527,17 @@ impl Store {
         offered: Lineage,
         now: Millis,
     ) -> Result<Vec<Control>, Error> {
-        let part = self.part(id);
+        let part = self.part_path(id);
         let bytes = self.files.read(&part).map_err(Error::io(part.display()))?;
         let contents = snapshot::decode(&bytes, |_| Ok(()))?;
         self.files.open(&part)?.fdatasync()?;
+
         self.ledger.restart_at(id, offered);
         self.ledger.cover(&*self.files, &self.dir, id);
         self.files.rename(&part, &self.dir.join(id.file_name()))?;
         self.files.fsync_dir(&self.dir)?;
         self.restart_at(position(id), now)?;
-        Ok(control_of(contents))
+        Ok(control_records(contents))
     }
 
     /// Closes the log, so that the next start need not recover it.
@@ -508,14 +547,14 @@ impl Store {
 }
 
 /// The control records in a snapshot.
-pub(super) fn control_of(contents: snapshot::Contents) -> Vec<Control> {
+pub(super) fn control_records(contents: snapshot::Contents) -> Vec<Control> {
     let version = Control::KraftVersion(contents.kraft_version);
-    let voters = contents.voters.map(|record| Control::Voters(voters_of(record)));
+    let voters = contents.voters.map(|record| Control::Voters(voters_from_record(record)));
     [version].into_iter().chain(voters).collect()
 }
 
 /// Writes `partition.metadata` if it is missing or damaged. The topic id is a constant, so nothing is lost with it.
-fn name_topic(files: &dyn Files, dir: &Path) -> Result<(), Error> {
+fn write_topic_id(files: &dyn Files, dir: &Path) -> Result<(), Error> {
     if partition_metadata::read(files, dir).is_ok_and(|id| id == Some(Uuid::ONE)) {
         return Ok(());
     }
