@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use crate::machine::Machine;
-use crate::requests::{Decision, code_and_message};
+use crate::requests::Decision;
 use vltava_metadata::MetadataVersion;
 use vltava_metadata::records::acl_record;
 use vltava_metadata::support::GROUPS;
@@ -33,45 +33,50 @@ use vltava_security::vocabulary::{
 const RECORDS_MAX: usize = 10_000;
 
 impl Machine {
-    /// Creates ACLs, each independently of the others. One that exists already counts as created.
+    /// Creates ACLs, each independently of the others. An ACL that already exists counts as
+    /// created.
     pub(crate) fn create_acls(
         &mut self,
         request: &CreateAclsRequest,
     ) -> Decision<CreateAclsResponse> {
         let mut records: Vec<VersionedRecord> = Vec::new();
-        let mut made: HashSet<Acl> = HashSet::new();
+        let mut new_acls: HashSet<Acl> = HashSet::new();
         let mut results = Vec::with_capacity(request.creations.len());
         let version = self.image().features.metadata_version();
-        let unaware = self.node_without_groups();
+        let node_without_groups = self.node_without_groups();
         for creation in &request.creations {
-            let verdict = validate(creation, version).and_then(|acl| match &unaware {
+            // A new denial for a group is refused while some node would ignore it.
+            let verdict = validate(creation, version).and_then(|acl| match &node_without_groups {
                 Some(node) if acl.is_group_denial() && !self.image().acls.contains(&acl) => {
                     Err(groups::ignored_denial(node))
                 }
                 _ => Ok(acl),
             });
-            results.push(result(&verdict));
+            results.push(creation_result(&verdict));
             let Ok(acl) = verdict else { continue };
+
             // One ACL over the limit fails the whole request. The rest are still validated, because each needs a
             // result.
-            let is_enough = made.len() > RECORDS_MAX;
-            if is_enough || self.image().acls.contains(&acl) || made.contains(&acl) {
+            let is_over_limit = new_acls.len() > RECORDS_MAX;
+            if is_over_limit || self.image().acls.contains(&acl) || new_acls.contains(&acl) {
                 continue;
             }
-            records
-                .push((MetadataRecord::AccessControlEntry(acl_record(self.new_acl_id(), &acl)), 0));
-            made.insert(acl);
+            let record = acl_record(self.new_acl_id(), &acl);
+            records.push((MetadataRecord::AccessControlEntry(record), 0));
+            new_acls.insert(acl);
         }
+
         if records.len() > RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
-            let refusal = result(&Err(ApiError::new(ErrorCode::PolicyViolation, why)));
+            let refusal = creation_result(&Err(ApiError::new(ErrorCode::PolicyViolation, why)));
             let results = vec![refusal; request.creations.len()];
             return Decision::reply(CreateAclsResponse { results, ..Default::default() });
         }
         Decision::atomic(records, CreateAclsResponse { results, ..Default::default() })
     }
 
-    /// A node that would ignore a denial for a group or a role; none where such ACLs do not count at all.
+    /// Names a node that would ignore a denial for a group or a role. `None` if there is none, or
+    /// if `authorizer.groups.enable` is off.
     fn node_without_groups(&self) -> Option<String> {
         if !self.settings.config.authorizer_groups_enable() {
             return None;
@@ -80,46 +85,49 @@ impl Machine {
         broker.or_else(|| self.controller_without(&GROUPS))
     }
 
-    /// Deletes the ACLs that match the filters, all or none: beyond the limit, every filter is refused.
+    /// Deletes the ACLs that match the filters. If they are more than [`RECORDS_MAX`], nothing is
+    /// deleted, and every filter is refused.
     pub(crate) fn delete_acls(
         &mut self,
         request: &DeleteAclsRequest,
     ) -> Decision<DeleteAclsResponse> {
-        let mut gone = BTreeSet::new();
+        let mut to_delete = BTreeSet::new();
         let mut filter_results = Vec::with_capacity(request.filters.len());
         for filter in &request.filters {
-            let matched = parse(filter).map(|filter| self.matching(&filter, &mut gone));
-            if gone.len() > RECORDS_MAX {
+            let matched =
+                parse(filter).map(|filter| self.collect_matching_acls(&filter, &mut to_delete));
+            if to_delete.len() > RECORDS_MAX {
                 let why = format!("One request deletes at most {RECORDS_MAX} ACLs.");
-                let refusal = deleted(Err(invalid(why)));
+                let refusal = filter_result(Err(invalid(why)));
                 let filter_results = vec![refusal; request.filters.len()];
                 return Decision::reply(DeleteAclsResponse {
                     filter_results,
                     ..Default::default()
                 });
             }
-            filter_results.push(deleted(matched));
+            filter_results.push(filter_result(matched));
         }
-        let remove = |id| {
-            let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
-            (MetadataRecord::RemoveAccessControlEntry(record), 0)
-        };
-        let records = gone.into_iter().map(remove).collect();
+
+        let records = to_delete
+            .into_iter()
+            .map(|id| RemoveAccessControlEntryRecord { id, ..Default::default() })
+            .map(|record| (MetadataRecord::RemoveAccessControlEntry(record), 0))
+            .collect();
         Decision::atomic(records, DeleteAclsResponse { filter_results, ..Default::default() })
     }
 
-    /// The ACLs that match a filter. Adds their ids to `gone`, the set of ACLs to delete.
-    fn matching(
+    /// Returns the ACLs that match a filter, and adds their ids to `to_delete`.
+    fn collect_matching_acls(
         &self,
         filter: &AclFilter,
-        gone: &mut BTreeSet<Uuid>,
+        to_delete: &mut BTreeSet<Uuid>,
     ) -> Vec<DeleteAclsMatchingAcl> {
         let mut matched = Vec::new();
         for (id, acl) in filter.find(&self.image().acls) {
-            matched.push(shown(acl));
-            gone.insert(id);
+            matched.push(to_matching_acl(acl));
+            to_delete.insert(id);
             // A request that deletes more than `RECORDS_MAX` ACLs is refused.
-            if gone.len() > RECORDS_MAX {
+            if to_delete.len() > RECORDS_MAX {
                 break;
             }
         }
@@ -141,18 +149,23 @@ fn invalid(why: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, why)
 }
 
-fn deleted(matched: Result<Vec<DeleteAclsMatchingAcl>, ApiError>) -> DeleteAclsFilterResult {
-    let (error_code, error_message) =
-        code_and_message(&matched.as_ref().map(|_| ()).map_err(Clone::clone));
-    DeleteAclsFilterResult {
-        error_code,
-        error_message,
-        matching_acls: matched.unwrap_or_default(),
-        ..Default::default()
+fn filter_result(matched: Result<Vec<DeleteAclsMatchingAcl>, ApiError>) -> DeleteAclsFilterResult {
+    match matched {
+        Ok(matching_acls) => DeleteAclsFilterResult {
+            error_code: ErrorCode::None.code(),
+            error_message: None,
+            matching_acls,
+            ..Default::default()
+        },
+        Err(error) => DeleteAclsFilterResult {
+            error_code: error.code.code(),
+            error_message: error.message,
+            ..Default::default()
+        },
     }
 }
 
-fn result(verdict: &Result<Acl, ApiError>) -> AclCreationResult {
+fn creation_result(verdict: &Result<Acl, ApiError>) -> AclCreationResult {
     match verdict {
         Ok(_) => AclCreationResult::default(),
         Err(error) => AclCreationResult {
@@ -172,22 +185,26 @@ fn validate(creation: &AclCreation, version: MetadataVersion) -> Result<Acl, Api
     if name.is_empty() {
         return Err(invalid("Invalid empty resource name"));
     }
+
     match ResourceType::from_code(creation.resource_type) {
         Some(kind) if kind != ResourceType::Any => {}
-        kind => return Err(bad("resourceType", kind.map(ResourceType::name))),
+        kind => return Err(invalid_field("resourceType", kind.map(ResourceType::name))),
     }
     match PatternType::from_code(creation.resource_pattern_type) {
         Some(PatternType::Literal | PatternType::Prefixed) => {}
-        pattern => return Err(bad("patternType", pattern.map(PatternType::name))),
+        pattern => return Err(invalid_field("patternType", pattern.map(PatternType::name))),
     }
     match Operation::from_code(creation.operation) {
         Some(operation) if operation != Operation::Any => {}
-        operation => return Err(bad("operation", operation.map(Operation::name))),
+        operation => return Err(invalid_field("operation", operation.map(Operation::name))),
     }
     match PermissionType::from_code(creation.permission_type) {
         Some(PermissionType::Deny | PermissionType::Allow) => {}
-        permission => return Err(bad("permissionType", permission.map(PermissionType::name))),
+        permission => {
+            return Err(invalid_field("permissionType", permission.map(PermissionType::name)));
+        }
     }
+
     let principal = creation.principal.as_str();
     if !principal.contains(':') {
         return Err(invalid(format!("The principal `{principal}` lacks a type, as in User:alice")));
@@ -220,7 +237,8 @@ fn check_host(host: &str, version: MetadataVersion) -> Result<(), ApiError> {
     range.map(drop).map_err(|why| invalid(format!("Invalid CIDR notation '{host}': {why}")))
 }
 
-fn bad(what: &str, value: Option<&str>) -> ApiError {
+/// The error for a field with a value that an ACL cannot have; `value` is `None` if it is unknown.
+fn invalid_field(what: &str, value: Option<&str>) -> ApiError {
     invalid(format!("Invalid {what} {}", value.unwrap_or("UNKNOWN")))
 }
 
@@ -243,7 +261,7 @@ fn parse(filter: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
     })
 }
 
-fn shown(acl: &Acl) -> DeleteAclsMatchingAcl {
+fn to_matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
         error_code: ErrorCode::None.code(),
         error_message: None,

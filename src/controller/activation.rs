@@ -33,41 +33,53 @@ pub(crate) fn records(
             AbortTransactionRecord { reason: Some(FAILOVER.to_owned()), ..Default::default() };
         records.push((MetadataRecord::AbortTransaction(abort), 0));
     }
+
+    // A log that has a metadata version has been bootstrapped.
     if image.features.metadata_version.is_some() {
         return records;
     }
+
     let version = MetadataVersion::from_level(level(bootstrap, METADATA_VERSION))
         .unwrap_or(MetadataVersion::MINIMUM);
-    let transaction = version.is_metadata_transaction_supported();
-    if transaction {
+    let uses_transaction = version.is_metadata_transaction_supported();
+    if uses_transaction {
         let begin =
             BeginTransactionRecord { name: Some(BOOTSTRAP.to_owned()), ..Default::default() };
         records.push((MetadataRecord::BeginTransaction(begin), 0));
     }
+
     records.extend_from_slice(bootstrap);
-    let setting = |name: &str, value: String| {
-        (MetadataRecord::Config(own_settings::record(name.to_owned(), Some(value))), 0)
-    };
     if level(bootstrap, ELR_VERSION) > 0 {
         // Eligible leader replicas need one `min.insync.replicas` for the whole cluster. From now on the value in the
         // brokers' files is ignored.
-        records.push(setting("min.insync.replicas", config.min_insync_replicas().to_string()));
+        records
+            .push(setting_record("min.insync.replicas", config.min_insync_replicas().to_string()));
     }
     if config.undo_initial_window_ms() > 0 && !config.originals().contains_key(WINDOW) {
-        records.push(setting(WINDOW, config.undo_initial_window_ms().to_string()));
+        records.push(setting_record(WINDOW, config.undo_initial_window_ms().to_string()));
     }
-    if transaction {
+
+    if uses_transaction {
         records.push((MetadataRecord::EndTransaction(EndTransactionRecord::default()), 0));
     }
     records
 }
 
+/// The record of a cluster-wide broker setting.
+fn setting_record(name: &str, value: String) -> VersionedRecord {
+    (MetadataRecord::Config(own_settings::record(name.to_owned(), Some(value))), 0)
+}
+
+/// The level of `feature` in the bootstrap records; 0 if they do not name it.
 fn level(bootstrap: &[VersionedRecord], feature: &str) -> i16 {
-    let found = bootstrap.iter().rev().find_map(|(record, _)| match record {
-        MetadataRecord::FeatureLevel(record) if record.name == feature => {
-            Some(record.feature_level)
-        }
-        _ => None,
-    });
-    found.unwrap_or(0)
+    bootstrap
+        .iter()
+        .rev()
+        .find_map(|(record, _)| match record {
+            MetadataRecord::FeatureLevel(record) if record.name == feature => {
+                Some(record.feature_level)
+            }
+            _ => None,
+        })
+        .unwrap_or(0)
 }

@@ -16,7 +16,7 @@
 //! | `Committed` | applies the records | has applied its own records already |
 //! | `Leading` | becomes active: sessions, timers, first records | stops: it cannot lead twice |
 //! | `Following` | goes on | stops |
-//! | `VotersDue` | | gives the quorum's own record its place in the log, which this actor numbers |
+//! | `VotersDue` | | has the quorum write the new voters at this actor's next offset |
 //! | `RemovedFromVoters` | | retires, and has another node lead |
 
 use std::collections::VecDeque;
@@ -28,7 +28,7 @@ use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler,
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::batches::add;
+use crate::batches::add_to_batches;
 use crate::handle::{Ask, Retire};
 use crate::history;
 use crate::machine::{Machine, Settings};
@@ -69,12 +69,13 @@ pub struct ControllerSpec {
     pub events: Recorder,
 }
 
-type Parked = (oneshot::Sender<Result<ControllerReply, ErrorCode>>, ControllerReply);
+/// A response that is decided but not yet sent, with the channel to its caller.
+type HeldReply = (oneshot::Sender<Result<ControllerReply, ErrorCode>>, ControllerReply);
 
 /// Responses that wait until everything up to an offset is committed.
 struct Pending {
     last: Offset,
-    answers: Vec<Parked>,
+    answers: Vec<HeldReply>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,12 +97,12 @@ pub struct Controller {
     waiting: VecDeque<Ask>,
     /// Responses whose records are not committed yet, in the order of the log.
     pending: VecDeque<Pending>,
-    /// The events of those records, each with the last offset of its decision.
-    untold: VecDeque<(Offset, Event)>,
+    /// The history events of uncommitted records, each with the last offset of its decision.
+    uncommitted_events: VecDeque<(Offset, Event)>,
     /// The last other controller that was active.
     followed: Option<NodeId>,
     /// The port for the quorum's events; taken when the actor subscribes.
-    follows: Option<Port<QuorumEvent>>,
+    event_port: Option<Port<QuorumEvent>>,
     /// Notified when a retired controller has sent all of its responses. Node shutdown waits for that, and so does the
     /// node's removal from the voters.
     retirement: Vec<oneshot::Sender<()>>,
@@ -110,6 +111,7 @@ pub struct Controller {
     watch: DeathWatch,
 }
 
+/// Tells the actor to decide the waiting requests.
 struct Flush;
 
 vltava_runtime::without_reply!(Flush);
@@ -123,10 +125,10 @@ impl fmt::Debug for ControllerSpec {
 impl Controller {
     /// The controller as a supervised child, reached through `handle`. Every restart begins from a loaded image.
     pub fn child(spec: ControllerSpec, handle: &supervision::Handle<Self>) -> Child {
-        let own = handle.clone();
+        let own_handle = handle.clone();
         Child::new("controller", MAILBOX, handle, move |watch| {
             let mut controller = Self::new(spec.clone(), watch);
-            controller.follows = Some(own.port());
+            controller.event_port = Some(own_handle.port());
             controller
         })
         // The actor also restarts when the quorum refuses its records, which need not end the node.
@@ -141,9 +143,9 @@ impl Controller {
             machine: None,
             waiting: VecDeque::new(),
             pending: VecDeque::new(),
-            untold: VecDeque::new(),
+            uncommitted_events: VecDeque::new(),
             followed: None,
-            follows: None,
+            event_port: None,
             retirement: Vec::new(),
             tick_at: None,
             watch,
@@ -155,7 +157,9 @@ impl Controller {
         self.spec.clock.monotonic()
     }
 
-    fn lead(&mut self, epoch: LeaderEpoch, context: &mut Context<Self>) {
+    /// Makes this controller the active one: starts the brokers' sessions and the timers, and
+    /// writes its first records.
+    fn become_active(&mut self, epoch: LeaderEpoch, context: &mut Context<Self>) {
         let now = self.now();
         let Some(machine) = self.machine.as_mut() else { return };
         machine.activate(now);
@@ -170,6 +174,7 @@ impl Controller {
         self.tick(context);
     }
 
+    /// Applies the records of a committed batch, unless they are already applied.
     fn replay(&mut self, batch: &CommittedBatch, context: &mut Context<Self>) {
         let now = self.now();
         let Some(machine) = self.machine.as_mut() else { return };
@@ -186,7 +191,8 @@ impl Controller {
         machine.merge_changes();
     }
 
-    /// Decides the waiting requests, and appends their records at once.
+    /// Decides the waiting requests one after the other, each on the state after the previous one,
+    /// and appends all their records in one proposal.
     fn flush(&mut self, context: &mut Context<Self>) {
         let now = self.now();
         let mut batches = Vec::new();
@@ -202,6 +208,8 @@ impl Controller {
                 drop(ask.answer.send(Err(ErrorCode::RequestTimedOut)));
                 continue;
             }
+
+            // The machine is pure, so it is given what it must know of the quorum and the clock.
             if let ControllerRequest::UpdateFeatures(_) = &ask.request {
                 let proposer = &self.spec.proposer;
                 let settings = &mut machine.settings;
@@ -215,14 +223,16 @@ impl Controller {
                 self.append(std::mem::take(&mut batches), std::mem::take(&mut answers), context);
                 self.write_voters(true, context);
             }
-            self.describe(Some(&ask), &decision.records);
+
+            self.queue_events(Some(&ask), &decision.records);
             let Some(machine) = self.machine.as_mut() else { return };
             if let Err(error) = apply_all(machine, &decision.records, now) {
                 return self.fail(&error, context);
             }
-            add(&mut batches, decision.records, decision.atomic);
+            add_to_batches(&mut batches, decision.records, decision.atomic);
             answers.push((ask.answer, decision.reply));
         }
+
         if let Some(machine) = self.machine.as_mut() {
             machine.merge_changes();
         }
@@ -232,19 +242,20 @@ impl Controller {
         }
     }
 
-    /// Prepares the events of records that are about to be applied.
-    fn describe(&mut self, ask: Option<&Ask>, records: &[VersionedRecord]) {
+    /// Prepares the history events of records that are about to be applied. `ask` is `None` for the
+    /// records of a timer.
+    fn queue_events(&mut self, ask: Option<&Ask>, records: &[VersionedRecord]) {
         let Some(machine) = &self.machine else { return };
         let last = machine.next_offset + Offset::try_from(records.len()).unwrap_or(0) - 1;
         let events = machine.events(ask.map(|ask| (&ask.request, &ask.context)), records);
-        self.untold.extend(events.into_iter().map(|event| (last, event)));
+        self.uncommitted_events.extend(events.into_iter().map(|event| (last, event)));
     }
 
     /// Applies and appends records that do not come from a request.
     fn write(
         &mut self,
         records: Vec<Vec<VersionedRecord>>,
-        answers: Vec<Parked>,
+        answers: Vec<HeldReply>,
         context: &mut Context<Self>,
     ) {
         let now = self.now();
@@ -256,11 +267,12 @@ impl Controller {
         self.append(records, answers, context);
     }
 
-    /// Appends records that are already applied.
+    /// Proposes `batches`, whose records are already applied, to the quorum. The responses
+    /// `answers` are sent when these records, and all earlier ones, are committed.
     fn append(
         &mut self,
         batches: Vec<Vec<VersionedRecord>>,
-        answers: Vec<Parked>,
+        answers: Vec<HeldReply>,
         context: &mut Context<Self>,
     ) {
         let (Role::Active(epoch), Some(machine)) = (self.role, self.machine.as_ref()) else {
@@ -271,10 +283,11 @@ impl Controller {
             // A response without records may still depend on uncommitted ones, so it waits for them.
             match self.pending.back_mut() {
                 Some(pending) => pending.answers.extend(answers),
-                None => release(answers),
+                None => send_replies(answers),
             }
             return;
         }
+
         // The offset at which the first record was applied. If the quorum's log continues at another offset, another
         // node has written, and the quorum refuses the proposal.
         let first = machine.next_offset - Offset::try_from(count).unwrap_or(0);
@@ -299,6 +312,8 @@ impl Controller {
         self.await_commit(committed, context);
     }
 
+    /// Waits in the background for a proposal's commit. If the proposal fails, the controller
+    /// resigns.
     fn await_commit(&self, committed: Committed, context: &mut Context<Self>) {
         let waited = async move { committed.await.unwrap_or(Err(ErrorCode::NotController)) };
         context.spawn(waited.into_actor(self).map(
@@ -309,12 +324,15 @@ impl Controller {
         ));
     }
 
+    /// Records the events and sends the responses that waited for the records up to offset `last`.
     fn committed(&mut self, last: Offset) {
-        let count = self.untold.partition_point(|(offset, _)| *offset <= last);
-        self.untold.drain(..count).for_each(|(_, event)| self.spec.events.record(event));
+        let count = self.uncommitted_events.partition_point(|(offset, _)| *offset <= last);
+        for (_, event) in self.uncommitted_events.drain(..count) {
+            self.spec.events.record(event);
+        }
         while self.pending.front().is_some_and(|pending| pending.last <= last) {
             if let Some(pending) = self.pending.pop_front() {
-                release(pending.answers);
+                send_replies(pending.answers);
             }
         }
         self.finish_retirement();
@@ -362,9 +380,10 @@ impl Controller {
         self.resign(ErrorCode::UnknownServerError, context);
     }
 
+    /// Answers every waiting and pending request with `NOT_CONTROLLER`.
     fn refuse_all(&mut self) {
         // The next controller may still commit these records, and does not know who has asked for them.
-        for (_, event) in self.untold.drain(..) {
+        for (_, event) in self.uncommitted_events.drain(..) {
             let text = format!("{} (not confirmed: the active controller changed)", event.text);
             self.spec.events.record(Event { text, ..event });
         }
@@ -377,10 +396,11 @@ impl Controller {
         }
     }
 
+    /// Tells the machine which brokers are connected, so that it can fence a dead broker early.
     fn watch_links(&mut self) {
         let now = self.now();
         if let Some(machine) = self.machine.as_mut() {
-            machine.heartbeats.see_links(&self.spec.proposer.links(), now);
+            machine.heartbeats.update_links(&self.spec.proposer.links(), now);
         }
     }
 
@@ -389,6 +409,7 @@ impl Controller {
         if !matches!(self.role, Role::Active(_)) {
             return;
         }
+
         let now = self.now();
         self.watch_links();
         if let Some(machine) = self.machine.as_mut() {
@@ -397,12 +418,14 @@ impl Controller {
             let late_ms = Millis::try_from(late.as_millis()).unwrap_or(0);
             machine.heartbeats.extend_sessions(late_ms, now);
         }
+
         while let Some(records) = self.machine.as_mut().and_then(|machine| machine.due(now)) {
-            self.describe(None, &records);
+            self.queue_events(None, &records);
             let mut batches = Vec::new();
-            add(&mut batches, records, false);
+            add_to_batches(&mut batches, records, false);
             self.write(batches, Vec::new(), context);
         }
+
         let due = self.machine.as_ref().and_then(Machine::next_due);
         let until = due
             .map_or(TICK_MAX, |due| Duration::from_millis(u64::try_from(due - now).unwrap_or(0)));
@@ -422,7 +445,7 @@ fn apply_all(machine: &mut Machine, records: &[VersionedRecord], now: Millis) ->
     records.iter().try_for_each(|(record, _)| machine.apply(machine.next_offset, record, now))
 }
 
-fn release(answers: Vec<Parked>) {
+fn send_replies(answers: Vec<HeldReply>) {
     for (answer, reply) in answers {
         drop(answer.send(Ok(reply)));
     }
@@ -432,7 +455,7 @@ impl Actor for Controller {
     type Context = Context<Self>;
 
     fn started(&mut self, _: &mut Context<Self>) {
-        if let Some(port) = self.follows.take() {
+        if let Some(port) = self.event_port.take() {
             self.spec.proposer.subscribe(port);
         }
     }
@@ -446,6 +469,7 @@ impl Handler<Ask> for Controller {
             drop(ask.answer.send(Err(ErrorCode::NotController)));
             return;
         }
+
         if let (ControllerRequest::BrokerHeartbeat(heartbeat), Some(machine)) =
             (&ask.request, self.machine.as_mut())
         {
@@ -457,6 +481,7 @@ impl Handler<Ask> for Controller {
             // Check broker connections now: a killed broker may register again before the next periodic check.
             self.watch_links();
         }
+
         self.waiting.push_back(ask);
         // actix delivers a notification after the messages in the mailbox, so all of them are decided together.
         if self.waiting.len() == 1 {
@@ -484,6 +509,8 @@ impl Handler<Flush> for Controller {
 impl Handler<QuorumEvent> for Controller {
     type Result = ();
 
+    /// Replays committed batches, and follows the quorum's leadership: the controller becomes
+    /// active when this node leads, and resigns when it no longer does.
     fn handle(&mut self, event: QuorumEvent, context: &mut Context<Self>) {
         match event {
             QuorumEvent::Loaded { .. } if self.role != Role::Standby => {
@@ -504,7 +531,7 @@ impl Handler<QuorumEvent> for Controller {
                 if let Some(machine) = self.machine.as_mut() {
                     machine.next_offset = next_offset;
                 }
-                self.lead(epoch, context);
+                self.become_active(epoch, context);
             }
             QuorumEvent::VotersDue => self.write_voters(false, context),
             QuorumEvent::RemovedFromVoters => {
@@ -521,8 +548,9 @@ impl Handler<QuorumEvent> for Controller {
                 self.watch.detail("standby, no leader is known".to_owned())
             }
             QuorumEvent::Following(Some(id)) => {
-                self.followed =
-                    Some(id).filter(|id| *id != self.spec.settings.node_id).or(self.followed);
+                if id != self.spec.settings.node_id {
+                    self.followed = Some(id);
+                }
                 self.watch.detail(format!("standby of node {id}"));
             }
         }

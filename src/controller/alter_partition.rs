@@ -44,9 +44,10 @@ impl Machine {
             .iter()
             .map(|data| self.alter_topic(request.broker_id, data, version, &mut records))
             .collect();
-        Decision::of(records, AlterPartitionResponse { topics, ..Default::default() })
+        Decision::non_atomic(records, AlterPartitionResponse { topics, ..Default::default() })
     }
 
+    /// Handles the proposals of `leader` for one topic, and adds the accepted changes to `records`.
     fn alter_topic(
         &self,
         leader: NodeId,
@@ -55,14 +56,14 @@ impl Machine {
         records: &mut Vec<VersionedRecord>,
     ) -> TopicDataResponse {
         let topic = self.topic_by_id(data.topic_id);
-        let partitions = data.partitions.iter().map(|wanted| {
-            let isr = proposed(wanted, version);
+        let partitions = data.partitions.iter().map(|proposal| {
+            let isr = proposed_isr(proposal, version);
             let altered = match topic {
-                Some(topic) => self.alter(leader, topic, wanted, &isr, records),
+                Some(topic) => self.alter_isr(leader, topic, proposal, &isr, records),
                 None => Err(ErrorCode::UnknownTopicId),
             };
             altered.unwrap_or_else(|code| PartitionDataResponse {
-                partition_index: wanted.partition_index,
+                partition_index: proposal.partition_index,
                 error_code: code.code(),
                 ..Default::default()
             })
@@ -71,26 +72,30 @@ impl Machine {
         TopicDataResponse { topic_id: data.topic_id, partitions, ..Default::default() }
     }
 
-    fn alter(
+    /// Handles the proposal of `leader` for one partition, whose new in-sync set is `isr`. Adds the
+    /// change to `records`, and returns the partition's resulting state.
+    fn alter_isr(
         &self,
         leader: NodeId,
         topic: &TopicImage,
-        wanted: &PartitionData,
+        proposal: &PartitionData,
         isr: &[BrokerState],
         records: &mut Vec<VersionedRecord>,
     ) -> Result<PartitionDataResponse, ErrorCode> {
-        let index = wanted.partition_index;
+        let index = proposal.partition_index;
         let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        self.check_alteration(leader, partition, wanted, isr)?;
+        self.check_alteration(leader, partition, proposal, isr)?;
+
         let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
         if self.is_unclean_election_enabled(&topic.name) {
             change.election = Election::Unclean;
         }
         change.isr = isr.iter().map(|state| state.broker_id).collect();
-        change.recovery = recovery(wanted)?;
-        change.inherited =
-            Inherited::of(&wanted.unknown_tags).filter(|it| it.leader_epoch == wanted.leader_epoch);
-        let Some(record) = change.build() else { return Ok(answer(index, partition)) };
+        change.recovery = recovery(proposal)?;
+        change.inherited = Inherited::of(&proposal.unknown_tags)
+            .filter(|inherited| inherited.leader_epoch == proposal.leader_epoch);
+        let Some(record) = change.build() else { return Ok(partition_response(index, partition)) };
+
         // The response contains the state after the record, which is not applied yet.
         let mut after = partition.clone();
         merge(&mut after, &record).map_err(|error| error.code())?;
@@ -100,46 +105,51 @@ impl Machine {
             // The change completed a reassignment that removes the leader: it must learn of the new leader first.
             return Err(ErrorCode::NewLeaderElected);
         }
-        Ok(answer(index, &after))
+        Ok(partition_response(index, &after))
     }
 
+    /// Checks that a proposal comes from the current leader at the current epochs, and that `isr`
+    /// is a valid in-sync set of brokers that may join it.
     fn check_alteration(
         &self,
         leader: NodeId,
         partition: &PartitionRegistration,
-        wanted: &PartitionData,
+        proposal: &PartitionData,
         isr: &[BrokerState],
     ) -> Result<(), ErrorCode> {
-        if wanted.leader_epoch > partition.leader_epoch
-            || wanted.partition_epoch > partition.partition_epoch
+        if proposal.leader_epoch > partition.leader_epoch
+            || proposal.partition_epoch > partition.partition_epoch
         {
             // The leader's epoch is newer than ours, so there must be a newer controller.
             return Err(ErrorCode::NotController);
         }
-        if wanted.leader_epoch < partition.leader_epoch {
+        if proposal.leader_epoch < partition.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         if leader != partition.leader {
             return Err(ErrorCode::InvalidRequest);
         }
-        if wanted.partition_epoch < partition.partition_epoch {
+        if proposal.partition_epoch < partition.partition_epoch {
             return Err(ErrorCode::InvalidUpdateVersion);
         }
+
         let mut members: Vec<NodeId> = isr.iter().map(|state| state.broker_id).collect();
         members.sort_unstable();
-        let distinct = members.windows(2).all(|pair| pair.first() != pair.last());
-        let replicas_only = members.iter().all(|node| partition.replicas.contains(node));
-        if members.is_empty() || !distinct || !replicas_only || !members.contains(&partition.leader)
-        {
+        let are_distinct = members.windows(2).all(|pair| pair.first() != pair.last());
+        let are_replicas = members.iter().all(|node| partition.replicas.contains(node));
+        let has_leader = members.contains(&partition.leader);
+        if members.is_empty() || !are_distinct || !are_replicas || !has_leader {
             return Err(ErrorCode::InvalidRequest);
         }
+
         // After an unclean election the leader stays alone in the in-sync set until it reports that its log is
         // recovered.
-        let recovering = recovery(wanted)? == LeaderRecoveryState::Recovering;
+        let recovering = recovery(proposal)? == LeaderRecoveryState::Recovering;
         let recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
         if recovering && (members.len() > 1 || recovered) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         if isr.iter().all(|state| self.is_eligible(state)) {
             Ok(())
         } else {
@@ -149,31 +159,36 @@ impl Machine {
 
     /// Whether a broker may join the in-sync set: it is active, and has not restarted since it caught up.
     fn is_eligible(&self, state: &BrokerState) -> bool {
-        let same = |epoch: i64| {
-            state.broker_epoch == ANY_EPOCH
-                || state.broker_epoch == epoch
-                || faults::is_planted("joined-with-old-epoch")
-        };
-        self.is_active(state.broker_id)
-            && self.broker(state.broker_id).is_some_and(|broker| same(broker.epoch))
+        if !self.is_active(state.broker_id) {
+            return false;
+        }
+        let Some(broker) = self.broker(state.broker_id) else { return false };
+        state.broker_epoch == ANY_EPOCH
+            || state.broker_epoch == broker.epoch
+            || faults::is_planted("joined-with-old-epoch")
     }
 }
 
-/// The proposed set. Before version 3 it has no broker epochs.
-fn proposed(wanted: &PartitionData, version: i16) -> Vec<BrokerState> {
+/// The proposed in-sync set. Before version 3 of the request it has no broker epochs.
+fn proposed_isr(proposal: &PartitionData, version: i16) -> Vec<BrokerState> {
     if version >= 3 {
-        return wanted.new_isr_with_epochs.clone();
+        return proposal.new_isr_with_epochs.clone();
     }
-    let state =
-        |&broker_id| BrokerState { broker_id, broker_epoch: ANY_EPOCH, ..Default::default() };
-    wanted.new_isr.iter().map(state).collect()
+    proposal
+        .new_isr
+        .iter()
+        .map(|&broker_id| BrokerState { broker_id, broker_epoch: ANY_EPOCH, ..Default::default() })
+        .collect()
 }
 
-fn recovery(wanted: &PartitionData) -> Result<LeaderRecoveryState, ErrorCode> {
-    LeaderRecoveryState::from_code(wanted.leader_recovery_state).ok_or(ErrorCode::InvalidRequest)
+fn recovery(proposal: &PartitionData) -> Result<LeaderRecoveryState, ErrorCode> {
+    LeaderRecoveryState::from_code(proposal.leader_recovery_state).ok_or(ErrorCode::InvalidRequest)
 }
 
-fn answer(partition_index: i32, partition: &PartitionRegistration) -> PartitionDataResponse {
+fn partition_response(
+    partition_index: i32,
+    partition: &PartitionRegistration,
+) -> PartitionDataResponse {
     PartitionDataResponse {
         partition_index,
         leader_id: partition.leader,

@@ -6,7 +6,7 @@ use vltava_raft::events::VersionedRecord;
 const BATCH_RECORDS_MAX: usize = 10_000;
 
 /// Adds a decision's records to the last batch, or to new ones. An atomic decision is never split.
-pub(super) fn add(
+pub(super) fn add_to_batches(
     batches: &mut Vec<Vec<VersionedRecord>>,
     records: Vec<VersionedRecord>,
     atomic: bool,
@@ -39,10 +39,10 @@ mod tests {
     #[test]
     fn an_atomic_decision_is_never_split() {
         let mut batches = Vec::new();
-        add(&mut batches, records(BATCH_RECORDS_MAX - 1), false);
-        add(&mut batches, records(2), true);
-        add(&mut batches, records(BATCH_RECORDS_MAX + 5), true);
-        add(&mut batches, Vec::new(), true);
+        add_to_batches(&mut batches, records(BATCH_RECORDS_MAX - 1), false);
+        add_to_batches(&mut batches, records(2), true);
+        add_to_batches(&mut batches, records(BATCH_RECORDS_MAX + 5), true);
+        add_to_batches(&mut batches, Vec::new(), true);
         let lengths: Vec<_> = batches.iter().map(Vec::len).collect();
         assert_eq!(lengths, [BATCH_RECORDS_MAX - 1, 2, BATCH_RECORDS_MAX + 5]);
     }
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn other_records_fill_up_the_last_batch() {
         let mut batches = vec![records(BATCH_RECORDS_MAX - 1)];
-        add(&mut batches, records(BATCH_RECORDS_MAX + 3), false);
+        add_to_batches(&mut batches, records(BATCH_RECORDS_MAX + 3), false);
         let lengths: Vec<_> = batches.iter().map(Vec::len).collect();
         assert_eq!(lengths, [BATCH_RECORDS_MAX, BATCH_RECORDS_MAX, 2]);
     }

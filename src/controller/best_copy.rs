@@ -1,7 +1,8 @@
 //! Chooses the leader of a partition that has no in-sync or eligible replica to lead it, by comparing the logs.
 //!
-//! The metadata asks the question: a broker that sees one of its partitions without a leader adds the end of its log to
-//! every heartbeat. The answers are soft state, and count only for their leader epoch and broker epoch.
+//! The controller sends no request for this. A broker that sees in the metadata that one of its
+//! partitions has no leader adds the end of its log to every heartbeat. These reports are soft
+//! state, and count only for their leader epoch and broker epoch.
 //!
 //! | election | waits for | chooses |
 //! |---|---|---|
@@ -17,29 +18,32 @@ use crate::machine::Machine;
 use vltava_metadata::support::RECOVERY;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::log_ends::{self, Holding, Report};
+use vltava_protocol::log_ends::{self, Holding, LogEnd, Report};
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_raft::events::VersionedRecord;
 use vltava_runtime::faults;
 
-/// How long a broker waits for the others after its start, before it leads without their answers. Brokers that have
-/// lost power together return together, and the first is not the best.
+/// How long after its start a broker must wait for the other replicas' reports, before it may win
+/// an unclean election. Brokers that have lost power together return together, and the first to
+/// return need not have the best copy.
 const START_MS: Millis = 3_000;
 
 /// The latest report of each broker.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answers(BTreeMap<NodeId, Answer>);
+pub(crate) struct LogReports(BTreeMap<NodeId, BrokerReport>);
 
 #[derive(Clone, Debug)]
-struct Answer {
+struct BrokerReport {
     broker_epoch: i64,
-    /// The times of the first and the latest heartbeat in that epoch.
-    heard: [Millis; 2],
+    /// The time of the first heartbeat in that epoch.
+    first_heard: Millis,
+    /// The time of the latest heartbeat.
+    last_heard: Millis,
     report: Report,
 }
 
-impl Answers {
+impl LogReports {
     /// Drops the report of a broker that is gone.
     pub(crate) fn forget(&mut self, broker: NodeId) {
         self.0.remove(&broker);
@@ -51,7 +55,7 @@ impl Answers {
 #[doc(alias = "UncleanRecoveryManager")]
 pub(crate) struct Candidate {
     pub(crate) id: NodeId,
-    /// None until its broker has answered.
+    /// What the broker has reported about its log; `None` until it has.
     pub(crate) holding: Option<Holding>,
     /// Whether its broker has run for [`START_MS`].
     pub(crate) has_waited: bool,
@@ -61,72 +65,119 @@ pub(crate) struct Candidate {
     pub(crate) may_lead: bool,
 }
 
-/// The leader by the table in this file's header; none while the election must wait.
-pub(crate) fn choose(all: &[Candidate], election: Election) -> Option<NodeId> {
-    let own_end = |one: &Candidate| one.holding?.end();
-    let end = |one: &Candidate| Some(own_end(one)?.among(all.iter().filter_map(own_end)));
-    let can_serve = |one: &Candidate| matches!(one.holding, Some(Holding::Log(_)));
-    let serving: Vec<_> = all.iter().filter(|one| one.may_lead).collect();
+impl Candidate {
+    /// The reported end of the replica's log; `None` without a report or without a log.
+    fn reported_end(&self) -> Option<LogEnd> {
+        self.holding?.end()
+    }
+
+    /// The end of the replica's log, in the form in which it is compared with those of
+    /// `candidates`.
+    fn comparable_end(&self, candidates: &[Self]) -> Option<LogEnd> {
+        Some(self.reported_end()?.among(candidates.iter().filter_map(Self::reported_end)))
+    }
+
+    /// Whether the broker has reported a log that it can serve.
+    fn has_usable_log(&self) -> bool {
+        matches!(self.holding, Some(Holding::Log(_)))
+    }
+}
+
+/// Chooses the leader among all replicas of a partition, by the table in this file's header.
+/// Returns `None` while the election must wait.
+pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<NodeId> {
+    let log_end = |candidate: &Candidate| candidate.comparable_end(candidates);
+
     // Of equal copies the first in the list wins, which is the preferred leader.
-    let best = **serving.iter().rev().max_by_key(|one| (end(one), can_serve(one)))?;
-    let have_all_answered =
-        all.iter().all(|one| one.holding.is_some_and(|it| it != Holding::Unknown));
-    let is_best_of_all = have_all_answered
-        && end(&best).is_some()
-        && all.iter().all(|one| end(one) <= end(&best))
-        // A complete replica is about to be elected in the ordinary way.
-        && !all.iter().any(|one| one.is_complete && can_serve(one));
+    let serving: Vec<_> = candidates.iter().filter(|candidate| candidate.may_lead).collect();
+    let best = **serving
+        .iter()
+        .rev()
+        .max_by_key(|candidate| (log_end(candidate), candidate.has_usable_log()))?;
+
+    // Any election may choose a copy that no other replica beats.
+    let have_all_reported = candidates
+        .iter()
+        .all(|candidate| candidate.holding.is_some_and(|holding| holding != Holding::Unknown));
+    // A complete replica is about to be elected in the ordinary way.
+    let has_complete_replica =
+        candidates.iter().any(|candidate| candidate.is_complete && candidate.has_usable_log());
+    let is_best_of_all = have_all_reported
+        && log_end(&best).is_some()
+        && candidates.iter().all(|candidate| log_end(candidate) <= log_end(&best))
+        && !has_complete_replica;
+
+    // An election that may lose records only compares the brokers that serve.
     let is_best_serving = match best.holding {
         None => serving.len() == 1,
-        Some(_) => end(&best).is_some() && serving.iter().all(|one| one.holding.is_some()),
+        Some(_) => {
+            log_end(&best).is_some() && serving.iter().all(|candidate| candidate.holding.is_some())
+        }
     };
-    let may_lose =
+    let may_lose_records =
         election == Election::Forced || (election == Election::Unclean && best.has_waited);
-    (all.len() == 1 || is_best_of_all || (may_lose && is_best_serving)).then_some(best.id)
+
+    let is_only_replica = candidates.len() == 1;
+    (is_only_replica || is_best_of_all || (may_lose_records && is_best_serving)).then_some(best.id)
 }
 
 impl Machine {
-    /// The replicas of a partition with their answers; none if one of them cannot answer, so that Kafka's rules apply.
+    /// The replicas of a partition with their reports. `None` if the broker of some replica does
+    /// not support such reports: then Kafka's rules apply. The caller sets `is_complete` and
+    /// `may_lead`.
     pub(crate) fn candidates(
         &self,
         id: TopicIdPartition,
         partition: &PartitionRegistration,
     ) -> Option<Vec<Candidate>> {
-        let candidate = |&node: &NodeId| {
+        let mut candidates = Vec::with_capacity(partition.replicas.len());
+        for &node in &partition.replicas {
             let epoch = self.broker(node).map(|broker| broker.epoch);
-            if (epoch.is_some() && !RECOVERY.is_on_broker(self.image(), node))
-                || faults::is_planted("disaster-last-leader-leads")
-            {
+            let cannot_report = epoch.is_some() && !RECOVERY.is_on_broker(self.image(), node);
+            if cannot_report || faults::is_planted("disaster-last-leader-leads") {
                 return None;
             }
-            let answer = self.answers.0.get(&node).filter(|it| Some(it.broker_epoch) == epoch);
-            let entry = answer.and_then(|answer| answer.report.get(&id));
-            Some(Candidate {
+
+            let latest =
+                self.log_reports.0.get(&node).filter(|latest| Some(latest.broker_epoch) == epoch);
+            let holding = latest
+                .and_then(|latest| latest.report.get(&id))
+                .filter(|(leader_epoch, _)| *leader_epoch == partition.leader_epoch)
+                .map(|(_, holding)| *holding);
+            candidates.push(Candidate {
                 id: node,
-                holding: entry.filter(|it| it.0 == partition.leader_epoch).map(|it| it.1),
-                has_waited: answer.is_some_and(|it| it.heard[1] - it.heard[0] >= START_MS),
+                holding,
+                has_waited: latest
+                    .is_some_and(|latest| latest.last_heard - latest.first_heard >= START_MS),
                 is_complete: false,
                 may_lead: false,
-            })
-        };
-        partition.replicas.iter().map(candidate).collect()
+            });
+        }
+        Some(candidates)
     }
 
     /// Keeps the report in a registered broker's heartbeat, as far as it concerns its partitions without a leader.
-    pub(crate) fn keep_answers(&mut self, request: &BrokerHeartbeatRequest, now: Millis) {
+    pub(crate) fn store_log_report(&mut self, request: &BrokerHeartbeatRequest, now: Millis) {
         let node = request.broker_id;
         let broker_epoch = request.broker_epoch;
-        let report = log_ends::reported(&request.unknown_tags).filter(|(id, _)| {
-            self.partition(*id).is_some_and(|(_, it)| it.leader == NO_LEADER && it.is_replica(node))
-        });
-        let earlier = self.answers.0.get(&node).filter(|it| it.broker_epoch == broker_epoch);
-        let heard = [earlier.map_or(now, |earlier| earlier.heard[0]), now];
-        self.answers.0.insert(node, Answer { broker_epoch, heard, report: report.collect_map() });
+        let report = log_ends::reported(&request.unknown_tags)
+            .filter(|(id, _)| {
+                self.partition(*id).is_some_and(|(_, partition)| {
+                    partition.leader == NO_LEADER && partition.is_replica(node)
+                })
+            })
+            .collect_map();
+        let earlier =
+            self.log_reports.0.get(&node).filter(|earlier| earlier.broker_epoch == broker_epoch);
+        let first_heard = earlier.map_or(now, |earlier| earlier.first_heard);
+        self.log_reports
+            .0
+            .insert(node, BrokerReport { broker_epoch, first_heard, last_heard: now, report });
     }
 
     /// Holds the elections that a broker's report makes possible.
     pub(crate) fn elect_reported(&self, node: NodeId, records: &mut Vec<VersionedRecord>) {
-        let ids = self.answers.0.get(&node).into_iter().flat_map(|answer| answer.report.keys());
+        let ids = self.log_reports.0.get(&node).into_iter().flat_map(|latest| latest.report.keys());
         self.update_partitions(ids.copied().collect(), BrokerTransition::default(), records);
     }
 }

@@ -54,11 +54,28 @@ pub(crate) struct BrokerTransition {
     pub(crate) unclean: Option<NodeId>,
 }
 
+impl BrokerTransition {
+    /// Broker `id` is fenced, begins to shut down, or has lost a log directory.
+    pub(crate) fn leaving(id: NodeId) -> Self {
+        Self { removed: Some(id), ..Self::default() }
+    }
+
+    /// Broker `id` is unfenced.
+    fn returning(id: NodeId) -> Self {
+        Self { added: Some(id), ..Self::default() }
+    }
+
+    /// Broker `id` may have lost records: it has stopped uncleanly, or is unregistered.
+    pub(crate) fn lost_data(id: NodeId) -> Self {
+        Self { unclean: Some(id), ..Self::default() }
+    }
+}
+
 impl Machine {
     /// Counts a heartbeat before it is decided, so that a busy controller does not fence brokers that are alive. Only
     /// the broker's registered epoch has a session.
     pub(crate) fn count_heartbeat(&mut self, broker: NodeId, epoch: i64, now: Millis) {
-        if self.broker(broker).is_some_and(|known| known.epoch == epoch) {
+        if self.broker(broker).is_some_and(|registration| registration.epoch == epoch) {
             self.heartbeats.contact(broker, epoch, now);
         }
     }
@@ -77,8 +94,9 @@ impl Machine {
             let error_code = ErrorCode::StaleBrokerEpoch.code();
             return Decision::reply(BrokerHeartbeatResponse { error_code, ..Default::default() });
         };
+
         self.heartbeats.contact(id, epoch, now);
-        self.keep_answers(request, now);
+        self.store_log_report(request, now);
         let heartbeat = Heartbeat {
             metadata_offset: request.current_metadata_offset,
             // A fenced broker with a newly failed directory stays fenced, or it would lead partitions there.
@@ -88,6 +106,7 @@ impl Machine {
             leads: self.index.has_leaderships(id),
             leaving: self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown),
         };
+
         let (current, next) = self.heartbeats.next_state(id, &heartbeat);
         let mut records = Vec::new();
         if current != next {
@@ -98,6 +117,7 @@ impl Machine {
                 BrokerState::ControlledShutdown => self.begin_shutdown(id, epoch, &mut records),
             }
         }
+
         // Update the heartbeat state before the records are committed, because the next heartbeat may come sooner.
         self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
         self.report_directories(request, &mut records);
@@ -105,6 +125,7 @@ impl Machine {
         if records.is_empty() {
             self.elect_reported(id, &mut records);
         }
+
         if next == BrokerState::ControlledShutdown {
             // Brokers that have read up to `last` know that the stopping broker leads no partition.
             let last = self.next_offset + i64::try_from(records.len()).unwrap_or(0) - 1;
@@ -114,13 +135,14 @@ impl Machine {
             // The broker's next incarnation need not wait for this session to expire.
             self.heartbeats.end_session(id, epoch);
         }
+
         let response = BrokerHeartbeatResponse {
             is_caught_up: request.current_metadata_offset >= registered_at,
             is_fenced: next.fenced(),
             should_shut_down: next.should_shut_down(),
             ..Default::default()
         };
-        Decision::of(records, response)
+        Decision::non_atomic(records, response)
     }
 
     /// Whether a fenced broker reports a failed directory that still counts as online.
@@ -131,6 +153,8 @@ impl Machine {
         })
     }
 
+    /// Writes the changes that follow from the failed and the cordoned log directories in a
+    /// heartbeat. The replicas in a failed directory leave their in-sync sets.
     fn report_directories(
         &self,
         request: &BrokerHeartbeatRequest,
@@ -140,6 +164,7 @@ impl Machine {
         let broker_epoch = request.broker_epoch;
         let Some(broker) = self.broker(id) else { return };
         let version = self.image().features.metadata_version();
+
         // Only directories that the broker has registered: an unknown directory holds no replica.
         let offline: Vec<Uuid> = request
             .offline_log_dirs
@@ -149,17 +174,19 @@ impl Machine {
             .collect();
         if version.is_directory_assignment_supported() && !offline.is_empty() {
             for directory in &offline {
-                let happening =
-                    BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
-                self.update_partitions(self.index.in_directory(directory), happening, records);
+                let partitions = self.index.in_directory(directory);
+                self.update_partitions(partitions, BrokerTransition::leaving(id), records);
             }
             let online =
                 broker.log_dirs.iter().filter(|dir| !offline.contains(dir)).copied().collect();
-            let change =
-                BrokerRegistrationChangeRecord { log_dirs: online, ..change(id, broker_epoch) };
+            let change = BrokerRegistrationChangeRecord {
+                log_dirs: online,
+                ..empty_change(id, broker_epoch)
+            };
             records.push((MetadataRecord::BrokerRegistrationChange(change), 2));
             tracing::warn!(broker = id, offline = %in_brackets(&offline), "log directories went offline");
         }
+
         if let Some(cordoned) = request.cordoned_log_dirs.as_ref()
             && version.is_cordoned_log_dirs_supported()
         {
@@ -168,7 +195,7 @@ impl Machine {
                 let cordoned_log_dirs = Some(cordoned.clone());
                 let change = BrokerRegistrationChangeRecord {
                     cordoned_log_dirs,
-                    ..change(id, broker_epoch)
+                    ..empty_change(id, broker_epoch)
                 };
                 records.push((MetadataRecord::BrokerRegistrationChange(change), 3));
             }
@@ -198,76 +225,80 @@ impl Machine {
     /// Removes the broker from every in-sync set, and so from every leadership; then marks it as fenced.
     fn fence(&self, id: NodeId, records: &mut Vec<VersionedRecord>) {
         let Some(epoch) = self.broker(id).map(|broker| broker.epoch) else { return };
-        let happening = BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
-        self.update_partitions(self.index.in_sync_on(id), happening, records);
-        let change = BrokerRegistrationChangeRecord { fenced: FENCE, ..change(id, epoch) };
+        self.update_partitions(self.index.in_sync_on(id), BrokerTransition::leaving(id), records);
+        let change = BrokerRegistrationChangeRecord { fenced: FENCE, ..empty_change(id, epoch) };
         records.push((MetadataRecord::BrokerRegistrationChange(change), 0));
     }
 
     /// Allows the broker to lead again. It does not join in-sync sets yet: the leaders add it when it has caught up.
     /// Partitions without a leader may elect it now.
     fn unfence(&self, id: NodeId, epoch: i64, records: &mut Vec<VersionedRecord>) {
-        let change = BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change(id, epoch) };
+        let change = BrokerRegistrationChangeRecord { fenced: UNFENCE, ..empty_change(id, epoch) };
         records.push((MetadataRecord::BrokerRegistrationChange(change), 0));
-        let happening = BrokerTransition { added: Some(id), ..BrokerTransition::default() };
-        self.update_partitions(
-            self.index.leaderless().iter().copied().collect(),
-            happening,
-            records,
-        );
+        let leaderless = self.index.leaderless().iter().copied().collect();
+        self.update_partitions(leaderless, BrokerTransition::returning(id), records);
     }
 
     /// Moves the broker's leaderships while it still serves. It may stop when all other brokers know.
     fn begin_shutdown(&self, id: NodeId, epoch: i64, records: &mut Vec<VersionedRecord>) {
         if !self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown) {
             let in_controlled_shutdown = IN_CONTROLLED_SHUTDOWN;
-            let change =
-                BrokerRegistrationChangeRecord { in_controlled_shutdown, ..change(id, epoch) };
+            let change = BrokerRegistrationChangeRecord {
+                in_controlled_shutdown,
+                ..empty_change(id, epoch)
+            };
             records.push((MetadataRecord::BrokerRegistrationChange(change), 1));
         }
-        let happening = BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
-        self.update_partitions(self.index.in_sync_on(id), happening, records);
+        self.update_partitions(self.index.in_sync_on(id), BrokerTransition::leaving(id), records);
     }
 
-    /// Writes the partition changes for the end of the previous incarnation of broker `id`.
+    /// Writes the partition changes for the end of the previous incarnation of broker `id`. `clean`
+    /// says that it had synced all its logs.
     pub(super) fn broker_shut_down(
         &self,
         id: NodeId,
         clean: bool,
         records: &mut Vec<VersionedRecord>,
     ) {
-        // Without eligible leader replicas this may empty an in-sync set, which other controllers would never fill.
+        // After an unclean stop the broker's replicas may lack records. Without eligible leader
+        // replicas, dropping them may empty an in-sync set, which only a controller that compares
+        // logs would ever fill again. So every controller must be able to.
         if !clean && (self.is_elr_enabled() || self.controller_without(&RECOVERY).is_none()) {
-            let happening = BrokerTransition { unclean: Some(id), ..BrokerTransition::default() };
-            self.update_partitions(self.index.in_sync_on(id), happening, records);
-            self.update_partitions(self.index.eligible_on(id), happening, records);
+            let transition = BrokerTransition::lost_data(id);
+            self.update_partitions(self.index.in_sync_on(id), transition, records);
+            self.update_partitions(self.index.eligible_on(id), transition, records);
         } else {
-            let happening = BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
-            self.update_partitions(self.index.in_sync_on(id), happening, records);
+            self.update_partitions(
+                self.index.in_sync_on(id),
+                BrokerTransition::leaving(id),
+                records,
+            );
         }
     }
 
-    /// Writes the changes of `partitions` that follow from `happening`.
+    /// Updates the in-sync set and the leader of each of `partitions` after a broker's
+    /// `transition`, and adds the changes to `records`.
     pub(crate) fn update_partitions(
         &self,
         partitions: Vec<TopicIdPartition>,
-        happening: BrokerTransition,
+        transition: BrokerTransition,
         records: &mut Vec<VersionedRecord>,
     ) {
         // Judge brokers by their state after the transition, whose record is not applied to the image yet.
-        let gone =
-            |node: NodeId| happening.removed == Some(node) || happening.unclean == Some(node);
+        let is_leaving =
+            |node: NodeId| transition.removed == Some(node) || transition.unclean == Some(node);
         let serves = |node: NodeId| {
-            (!gone(node) && (happening.added == Some(node) || self.is_active(node)))
+            (!is_leaving(node) && (transition.added == Some(node) || self.is_active(node)))
                 || faults::is_planted("fenced-broker-leads")
         };
+
         for id in partitions {
             let Some((topic, partition)) = self.partition(id) else { continue };
             let mut change = self.change(topic, id.partition, partition, |node| {
                 serves(node) && self.has_online_directory(node, partition)
             });
-            change.isr.retain(|&node| !gone(node));
-            change.incomplete = happening.unclean;
+            change.isr.retain(|&node| !is_leaving(node));
+            change.incomplete = transition.unclean;
             if self.is_unclean_election_enabled(&topic.name) {
                 change.election = Election::Unclean;
             }
@@ -276,6 +307,7 @@ impl Machine {
     }
 }
 
-fn change(broker_id: NodeId, broker_epoch: i64) -> BrokerRegistrationChangeRecord {
+/// A change of a broker's registration that changes nothing yet.
+fn empty_change(broker_id: NodeId, broker_epoch: i64) -> BrokerRegistrationChangeRecord {
     BrokerRegistrationChangeRecord { broker_id, broker_epoch, ..Default::default() }
 }

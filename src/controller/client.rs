@@ -44,7 +44,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 const LEADER_CHECK: Duration = Duration::from_millis(25);
 /// How long to wait for a response from a replaced leader. A leader that resigned gracefully has already responded.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the leader may take to say which software it runs.
+/// How long the leader may take to tell whether it runs Vltava.
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The space reserved for an envelope's overhead besides request and principal: header, address and lengths.
@@ -176,7 +176,8 @@ impl ControllerClient {
         }
     }
 
-    /// Sends a client's request, once. While this node leads, `local` answers it.
+    /// Forwards a client's request to the active controller in an envelope, once. While this node
+    /// leads, `local` answers it instead.
     ///
     /// Errors: as [`Self::send`], and those of the envelope; `INVALID_REQUEST` for a request that is too long for one.
     pub async fn forward<R: Request>(
@@ -188,7 +189,8 @@ impl ControllerClient {
         let Some((leader, address)) = self.remote_leader()? else {
             return local(&self.local).await;
         };
-        let envelope = enclose(request, origin).map_err(|error| {
+
+        let envelope = build_envelope(request, origin).map_err(|error| {
             tracing::error!(api = R::NAME, %error, "a request cannot be forwarded");
             ErrorCode::UnknownServerError
         })?;
@@ -200,6 +202,7 @@ impl ControllerClient {
             tracing::info!(api = R::NAME, bytes, "a request is too long to be forwarded");
             return Err(ErrorCode::InvalidRequest);
         }
+
         let response = self.ask(leader, &address, &envelope).await?;
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
@@ -239,7 +242,9 @@ impl ControllerClient {
     pub async fn runs_vltava(&self) -> bool {
         let address = match self.remote_leader() {
             Ok(Some((_, address))) => address,
-            other => return other.is_ok(),
+            // This node leads, and it runs Vltava.
+            Ok(None) => return true,
+            Err(_) => return false,
         };
         let asking = async {
             let connection = self.connections.connection(&address).await?;
@@ -248,15 +253,16 @@ impl ControllerClient {
         matches!(tokio::time::timeout(IDENTITY_TIMEOUT, asking).await, Ok(Ok(true)))
     }
 
-    /// The leader and its `host:port`; none while this node leads.
+    /// The leader and its `host:port`; `None` while this node leads. Fails with `NOT_CONTROLLER` if
+    /// the leader or its address is unknown.
     fn remote_leader(&self) -> Result<Option<(LeaderAndEpoch, String)>, ErrorCode> {
         let leader = self.quorum.leader_and_epoch();
         match leader.leader_id {
             None => Err(ErrorCode::NotController),
             Some(id) if id == self.node_id => Ok(None),
             Some(_) => {
-                let address = self.quorum.leader_address().ok_or(ErrorCode::NotController)?;
-                Ok(Some((leader, host_port(&address.0, address.1))))
+                let (host, port) = self.quorum.leader_address().ok_or(ErrorCode::NotController)?;
+                Ok(Some((leader, host_port(&host, port))))
             }
         }
     }
@@ -280,6 +286,7 @@ impl ControllerClient {
                 },
             }
         };
+
         answer.map_err(|error| {
             tracing::debug!(api = R::NAME, address, %error, "no response from the controller");
             error.into()
@@ -288,7 +295,10 @@ impl ControllerClient {
 }
 
 /// Puts a client's request into an envelope.
-fn enclose<R: Request>(request: &R, origin: Origin<'_>) -> Result<EnvelopeRequest, EncodeError> {
+fn build_envelope<R: Request>(
+    request: &R,
+    origin: Origin<'_>,
+) -> Result<EnvelopeRequest, EncodeError> {
     let principal = origin.principal.to_wire();
     let Origin { version, correlation_id, client_id, .. } = origin;
     Ok(EnvelopeRequest {

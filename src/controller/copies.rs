@@ -19,26 +19,32 @@ use vltava_raft::events::VersionedRecord;
 type Change = (String, Option<String>);
 
 /// The records for `changes`, without those that have no effect.
-fn records_of(image: &Image, changes: Vec<Change>) -> impl Iterator<Item = VersionedRecord> {
-    let is_new = move |(name, value): &Change| image.configs.copies().get(name) != value.as_ref();
-    let changes = changes.into_iter().filter(is_new);
-    changes.map(|(name, value)| (MetadataRecord::Config(own_settings::record(name, value)), 0))
+fn change_records(image: &Image, changes: Vec<Change>) -> impl Iterator<Item = VersionedRecord> {
+    changes
+        .into_iter()
+        .filter(move |(name, value)| image.configs.copies().get(name) != value.as_ref())
+        .map(|(name, value)| (MetadataRecord::Config(own_settings::record(name, value)), 0))
 }
 
-/// The records of a decision on `image`, each followed by the records that update its duplicates. `deletes_by_name`:
-/// the request names the settings that it deletes. AlterConfigs does not: it drops those that its client does not know.
+/// Returns the `records` of a decision on `image`, each followed by the records that update its
+/// duplicates.
+///
+/// `deletes_by_name` says that the request names the settings that it deletes. AlterConfigs does
+/// not: it also drops the settings that its client does not know.
 pub(super) fn with_copies(
     image: &Image,
     records: Vec<VersionedRecord>,
     deletes_by_name: bool,
 ) -> Vec<VersionedRecord> {
-    let matters = |(record, _): &VersionedRecord| {
+    let affects_settings = records.iter().any(|(record, _)| {
         matches!(record, MetadataRecord::Config(_) | MetadataRecord::RemoveTopic(_))
-    };
-    if !records.iter().any(matters) {
+    });
+    if !affects_settings {
         return records;
     }
-    let mut all = Vec::with_capacity(records.len());
+
+    let mut extended = Vec::with_capacity(records.len());
+    // The ids of the topics that these records create, which are not in the image yet.
     let mut created = HashMap::new();
     for record in records {
         let changes = match &record.0 {
@@ -46,30 +52,36 @@ pub(super) fn with_copies(
                 created.insert(topic.name.clone(), topic.topic_id);
                 Vec::new()
             }
-            MetadataRecord::RemoveTopic(topic) => own_keys(ResourceType::TOPIC)
-                .chain([FORMER_ENCRYPTION_KEY])
-                .map(|key| (of_topic(key, topic.topic_id), None))
-                .chain(
-                    mirrors::keys_of_topic(image, topic.topic_id).into_iter().map(|it| (it, None)),
-                )
-                .chain(retirement(image, topic.topic_id))
-                .collect(),
-            MetadataRecord::Config(config) => changes_by(image, &created, config, deletes_by_name),
+            MetadataRecord::RemoveTopic(topic) => changes_for_removal(image, topic.topic_id),
+            MetadataRecord::Config(config) => {
+                changes_for_setting(image, &created, config, deletes_by_name)
+            }
             _ => Vec::new(),
         };
-        all.push(record);
-        all.extend(records_of(image, changes));
+        extended.push(record);
+        extended.extend(change_records(image, changes));
     }
-    all
+    extended
 }
 
-/// Notes the id of a deleted topic that its source has too, so that a new mirror gets another one.
-fn retirement(image: &Image, id: TopicId) -> Option<Change> {
-    let is_shared = mirrors::mirror_of(image, id)?.source_topic == id;
-    is_shared.then(|| (mirrors::retired_key(id), Some(true.to_string())))
+/// Removes the duplicates and the mirror state of the deleted topic `id`.
+fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
+    let mut changes: Vec<Change> = own_keys(ResourceType::TOPIC)
+        .chain([FORMER_ENCRYPTION_KEY])
+        .map(|key| (of_topic(key, id), None))
+        .collect();
+    changes.extend(mirrors::keys_of_topic(image, id).into_iter().map(|key| (key, None)));
+
+    // If the topic had the id of its source topic, note that, so that a new mirror gets another id.
+    if mirrors::mirror_of(image, id).is_some_and(|mirror| mirror.source_topic == id) {
+        changes.push((mirrors::retired_key(id), Some(true.to_string())));
+    }
+    changes
 }
 
-fn changes_by(
+/// The changes of duplicates that follow from one changed setting. The duplicates of a topic's
+/// settings are named by its id, which is in `created` if the same decision creates the topic.
+fn changes_for_setting(
     image: &Image,
     created: &HashMap<String, TopicId>,
     config: &ConfigRecord,
@@ -85,6 +97,8 @@ fn changes_by(
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
             let Some(id) = id else { return Vec::new() };
+            // If the key was dropped without being named, perhaps by a client that does not know
+            // it, remember it. Only a deletion by name turns encryption off.
             let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
             let former = match value {
                 Some(_) => None,
@@ -106,25 +120,41 @@ fn changes_by(
 /// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
     // The entries of mirrors, undo and tables are stored with the duplicates of Vltava-only settings, but are none.
-    let is_duplicate = |name: &&String| {
-        !mirrors::is_in_use(image, name) && !name.starts_with(UNDO) && !name.starts_with(TABLE)
-    };
-    let present = image.configs.copies().keys().filter(is_duplicate);
-    let mut wanted = present.map(|name| (name.clone(), None)).collect_map();
+    // Every other entry is removed, unless a setting below still needs it.
+    let mut wanted = image
+        .configs
+        .copies()
+        .keys()
+        .filter(|name| {
+            !mirrors::is_in_use(image, name) && !name.starts_with(UNDO) && !name.starts_with(TABLE)
+        })
+        .map(|name| (name.clone(), None))
+        .collect_map();
+
     for topic in image.topics.iter() {
-        let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);
-        if let (None, Some(former)) = (own, own_settings::former_master_key(image, &topic.name)) {
+        let has_key =
+            image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY).is_some();
+        if !has_key && let Some(former) = own_settings::former_master_key(image, &topic.name) {
             wanted.insert(of_topic(FORMER_ENCRYPTION_KEY, topic.id), Some(former.to_owned()));
         }
-        let settings = image.configs.topic(&topic.name).into_iter().flat_map(|all| all.iter());
-        let own = settings.filter(|(key, _)| is_own(ResourceType::TOPIC, key));
-        wanted.extend(own.map(|(key, value)| (of_topic(key, topic.id), Some(value.clone()))));
+        let Some(settings) = image.configs.topic(&topic.name) else { continue };
+        for (key, value) in settings.iter() {
+            if is_own(ResourceType::TOPIC, key) {
+                wanted.insert(of_topic(key, topic.id), Some(value.clone()));
+            }
+        }
     }
+
     for (group, settings) in image.configs.of_kind(ResourceType::GROUP) {
-        let copy = |key: &str| Some((of_group(key, group)?, Some(settings.get(key)?.clone())));
-        wanted.extend(own_keys(ResourceType::GROUP).filter_map(copy));
+        for key in own_keys(ResourceType::GROUP) {
+            if let Some(name) = of_group(key, group)
+                && let Some(value) = settings.get(key)
+            {
+                wanted.insert(name, Some(value.clone()));
+            }
+        }
     }
-    records_of(image, wanted.into_iter().collect()).collect()
+    change_records(image, wanted.into_iter().collect()).collect()
 }
 
 #[cfg(test)]

@@ -10,11 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::elections::NO_LEADER;
-use crate::lookups::has_uncordoned;
+use crate::lookups::has_uncordoned_dir;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
-use crate::tenants::Room;
-use crate::undo::Stamp;
+use crate::tenants::TenantUsage;
+use crate::undo::RequestStamp;
 use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
 use vltava_metadata::placement;
@@ -46,8 +46,9 @@ pub(crate) struct NewPartition {
 }
 
 impl NewPartition {
-    /// Makes this a partition that begins with the kept records of its first replica, which alone is in sync.
-    fn begin_with(&mut self, source: &Source) -> Result<(), ApiError> {
+    /// Makes this a restored partition, which begins with the records that `vltava undo` has kept
+    /// on its first replica. Only that replica is in sync.
+    fn restore_from(&mut self, source: &Source) -> Result<(), ApiError> {
         if self.isr.first() != self.replicas.first() {
             let text = "The broker with the kept records is fenced or stopping.";
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
@@ -64,54 +65,61 @@ impl NewPartition {
 }
 
 impl Machine {
-    /// Creates the valid topics; each topic has its own result. Only with a `stamp` may one begin with kept records.
+    /// Creates the valid topics; each topic has its own result. A topic may be restored from kept
+    /// records only if there is a `stamp`, which tells who asks and when.
     pub(crate) fn create_topics(
         &mut self,
         request: &CreateTopicsRequest,
         permits: Permits<'_>,
-        stamp: Option<&Stamp>,
+        stamp: Option<&RequestStamp>,
     ) -> Decision<CreateTopicsResponse> {
-        if self.partitions_of(request) > PARTITIONS_PER_REQUEST_MAX {
+        if self.count_new_partitions(request) > PARTITIONS_PER_REQUEST_MAX {
             let error = too_many_partitions();
-            let topics = request.topics.iter().map(|topic| refused(&topic.name, &error)).collect();
+            let topics =
+                request.topics.iter().map(|topic| refused_result(&topic.name, &error)).collect();
             return Decision::reply(CreateTopicsResponse { topics, ..Default::default() });
         }
+
         let mut records = Vec::new();
         let mut topics = Vec::new();
-        let mut last = Vec::new();
+        let mut metadata_topic_results = Vec::new();
         // If a name appears twice, neither topic is created: it is unclear which one the client wants.
         let duplicates = duplicates(request);
-        let mut shown = DefaultConfigsCache::default();
-        let mut room = Room::of(self.image());
+        let mut default_configs = DefaultConfigsCache::default();
+        let mut tenant_usage = TenantUsage::new(self.image());
         for topic in &request.topics {
             if duplicates.contains(topic.name.as_str()) {
                 continue;
             }
             if topic.name == METADATA_TOPIC {
                 let text = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
-                last.push(refused(&topic.name, &ApiError::new(ErrorCode::InvalidRequest, text)));
+                metadata_topic_results.push(refused_result(
+                    &topic.name,
+                    &ApiError::new(ErrorCode::InvalidRequest, text),
+                ));
                 continue;
             }
-            let created = self.create_topic((topic, None), permits, stamp, &mut shown);
-            // A limit must not keep lost records from returning.
-            let created = created.and_then(|(result, new)| {
-                if topic.configs.iter().any(|it| it.name == UNDO_SOURCE) {
-                    Ok((result, new))
-                } else {
-                    Ok((result, room.admit(self.image(), &topic.name, new)?))
+
+            let outcome = self.create_topic(topic, None, permits, stamp, &mut default_configs);
+            let outcome = outcome.and_then(|(result, new_records)| {
+                // A tenant's limit must not keep lost records from being restored.
+                if asks_for_restore(topic) {
+                    return Ok((result, new_records));
                 }
+                Ok((result, tenant_usage.admit(self.image(), &topic.name, new_records)?))
             });
-            match created {
-                Ok((result, new)) => {
+            match outcome {
+                Ok((result, new_records)) => {
                     topics.push(result);
-                    records.extend(new);
+                    records.extend(new_records);
                 }
-                Err(error) => topics.push(refused(&topic.name, &error)),
+                Err(error) => topics.push(refused_result(&topic.name, &error)),
             }
         }
+
         let duplicate = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-        topics.extend(duplicates.iter().map(|name| refused(name, &duplicate)));
-        topics.extend(last);
+        topics.extend(duplicates.iter().map(|name| refused_result(name, &duplicate)));
+        topics.extend(metadata_topic_results);
         if request.validate_only {
             records.clear();
         }
@@ -119,48 +127,62 @@ impl Machine {
     }
 
     /// An upper bound of the partitions that the request creates: some topics may be refused for other reasons.
-    fn partitions_of(&self, request: &CreateTopicsRequest) -> usize {
-        let count = |topic: &CreatableTopic| match topic.num_partitions {
-            _ if !topic.assignments.is_empty() => topic.assignments.len(),
-            -1 => usize::try_from(self.settings.num_partitions).unwrap_or(0),
-            count => usize::try_from(count).unwrap_or(0),
-        };
-        request.topics.iter().map(count).fold(0, usize::saturating_add)
+    fn count_new_partitions(&self, request: &CreateTopicsRequest) -> usize {
+        request
+            .topics
+            .iter()
+            .map(|topic| match topic.num_partitions {
+                _ if !topic.assignments.is_empty() => topic.assignments.len(),
+                -1 => usize::try_from(self.settings.num_partitions).unwrap_or(0),
+                count => usize::try_from(count).unwrap_or(0),
+            })
+            .fold(0, usize::saturating_add)
     }
 
-    /// Creates one topic, with `id` or else a random one.
+    /// Returns the id and the records of one new topic. Its id is `id`, or else a random one.
     pub(crate) fn create_with_id(
         &mut self,
         topic: &CreatableTopic,
         id: Option<TopicId>,
         permits: Permits<'_>,
     ) -> Result<(TopicId, Vec<VersionedRecord>), ApiError> {
-        if usize::try_from(topic.num_partitions).is_ok_and(|it| it > PARTITIONS_PER_REQUEST_MAX) {
+        if usize::try_from(topic.num_partitions)
+            .is_ok_and(|count| count > PARTITIONS_PER_REQUEST_MAX)
+        {
             return Err(too_many_partitions());
         }
-        let created =
-            self.create_topic((topic, id), permits, None, &mut DefaultConfigsCache::default());
-        created.map(|(result, records)| (result.topic_id, records))
+        let (result, records) =
+            self.create_topic(topic, id, permits, None, &mut DefaultConfigsCache::default())?;
+        Ok((result.topic_id, records))
     }
 
+    /// Validates one new topic, and returns its result for the response and its records. Its id is
+    /// `id`, or else a random one.
+    ///
+    /// A restored topic (`vltava undo`) gets the settings of the topic that its records come from.
+    /// It may replace a *namesake*, an existing topic of the same name, which the same records
+    /// delete.
     fn create_topic(
         &mut self,
-        (topic, id): (&CreatableTopic, Option<TopicId>),
+        topic: &CreatableTopic,
+        id: Option<TopicId>,
         permits: Permits<'_>,
-        stamp: Option<&Stamp>,
-        shown: &mut DefaultConfigsCache,
+        stamp: Option<&RequestStamp>,
+        default_configs: &mut DefaultConfigsCache,
     ) -> Result<(CreatableTopicResult, Vec<VersionedRecord>), ApiError> {
-        // The quota comes last, so that a topic that is refused for another reason costs the client nothing.
-        let is_restored = stamp.is_some() && topic.configs.iter().any(|it| it.name == UNDO_SOURCE);
+        // The name of a restored topic is checked below, when it is known whether it replaces a
+        // topic.
+        let is_restored = stamp.is_some() && asks_for_restore(topic);
         if !is_restored {
             self.check_name(&topic.name)?;
         }
         crate::switches::check_new_topic(self.image(), &topic.name)?;
+
         let mut overrides = overrides(topic)?;
         crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
         crate::masks::check_secret(&overrides)?;
         let source = match stamp {
-            Some(stamp) => self.take_source(&topic.name, &mut overrides, stamp)?,
+            Some(stamp) => self.resolve_restore_source(&topic.name, &mut overrides, stamp)?,
             None => None,
         };
         let namesake = source.as_ref().and_then(|source| source.namesake);
@@ -168,36 +190,49 @@ impl Machine {
             self.check_name(&topic.name)?;
         }
         let config_records = self.topic_config_records(&topic.name, &overrides)?;
+
         let mut partitions = self.new_partitions(topic)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
-        let replicas = partitions.first().map_or(0, |new| new.replicas.len());
-        let new = Topic {
+        let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
+        let new_topic = Topic {
             name: &topic.name,
             partitions: partitions.len(),
             replicas,
             settings: &overrides,
         };
         match &source {
-            // A rule must not keep lost records from returning.
-            Some(source) => partitions.iter_mut().try_for_each(|new| new.begin_with(source))?,
-            None => topic_rules::check_new_topic(&self.config, new)?,
+            // A rule must not keep lost records from being restored.
+            Some(source) => {
+                for partition in &mut partitions {
+                    partition.restore_from(source)?;
+                }
+            }
+            None => topic_rules::check_new_topic(&self.config, new_topic)?,
         }
+        // The quota comes last, so that a topic that is refused for another reason costs nothing.
         permits.charge(partitions.len())?;
+
         let topic_id = id.unwrap_or_else(|| self.new_topic_id());
-        let configs = shown.of(&overrides, || self.effective_topic_configs(&overrides));
-        let result = created(topic, topic_id, configs, &partitions);
+        let configs =
+            default_configs.get_or_compute(&overrides, || self.effective_topic_configs(&overrides));
+        let result = created_result(topic, topic_id, configs, &partitions);
+
+        let mut records = Vec::new();
+        if let Some(namesake) = namesake {
+            let removal = RemoveTopicRecord { topic_id: namesake, ..Default::default() };
+            records.push((MetadataRecord::RemoveTopic(removal), 0));
+        }
         let topic_record = TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() };
-        let removal = |topic_id| RemoveTopicRecord { topic_id, ..Default::default() };
-        let mut records =
-            Vec::from_iter(namesake.map(|id| (MetadataRecord::RemoveTopic(removal(id)), 0)));
         records.push((MetadataRecord::Topic(topic_record), 0));
         records.extend(config_records);
-        records.extend(
-            (0..).zip(&partitions).map(|(index, new)| self.partition_record(topic_id, index, new)),
-        );
-        records.extend(
-            stamp.zip(source).and_then(|(by, from)| by.restored(&topic.name, topic_id, from)),
-        );
+        for (index, partition) in (0..).zip(&partitions) {
+            records.push(self.partition_record(topic_id, index, partition));
+        }
+        if let Some(stamp) = stamp
+            && let Some(source) = source
+        {
+            records.extend(stamp.restored(&topic.name, topic_id, source));
+        }
         Ok((result, records))
     }
 
@@ -217,6 +252,8 @@ impl Machine {
         names::validate(name)
     }
 
+    /// The partitions of a new topic: with the replicas that the client has chosen, or else placed
+    /// by the controller.
     fn new_partitions(&mut self, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
         if !topic.assignments.is_empty() {
             return self.assigned_partitions(topic);
@@ -229,6 +266,7 @@ impl Machine {
             }
             factor => factor,
         };
+
         let count = match topic.num_partitions {
             -1 => self.settings.num_partitions,
             count if count < 1 => {
@@ -237,6 +275,7 @@ impl Machine {
             }
             count => count,
         };
+
         let count = usize::try_from(count).unwrap_or(0);
         let placed = self.placed_partitions(count, factor).map_err(|error| {
             let text =
@@ -265,6 +304,8 @@ impl Machine {
         NewPartition { replicas, isr, leader_epoch: 0 }
     }
 
+    /// The partitions of a new topic whose replicas the client has chosen, in the order of their
+    /// numbers.
     fn assigned_partitions(&self, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
         let invalid = |text: &str| Err(ApiError::new(ErrorCode::InvalidRequest, text));
         if topic.replication_factor != -1 {
@@ -277,6 +318,7 @@ impl Machine {
                 "The list of replicas gives the number of partitions, so the request must have -1 for it.",
             );
         }
+
         let mut partitions: BTreeMap<PartitionId, NewPartition> = BTreeMap::new();
         let mut factor = None;
         for assignment in &topic.assignments {
@@ -289,6 +331,7 @@ impl Machine {
             partitions.insert(index, self.assigned(index, &assignment.broker_ids, factor)?);
             factor = Some(assignment.broker_ids.len());
         }
+
         if !(0..).zip(partitions.keys()).all(|(expected, &index)| expected == index) {
             let text = "partitions should be a consecutive 0-based integer sequence";
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
@@ -305,22 +348,25 @@ impl Machine {
         factor: Option<usize>,
     ) -> Result<NewPartition, ApiError> {
         self.check_assignment(replicas, factor)?;
-        let is_cordoned =
-            |id: &NodeId| self.broker(*id).is_some_and(|known| !has_uncordoned(known));
-        if let Some(broker) = replicas.iter().copied().filter(is_cordoned).min() {
+        let cordoned = replicas
+            .iter()
+            .copied()
+            .filter(|&id| self.broker(id).is_some_and(|broker| !has_uncordoned_dir(broker)));
+        if let Some(broker) = cordoned.min() {
             let text = format!(
                 "Broker {broker} takes no new replica: its log directories are all cordoned."
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
-        let new = self.with_isr(replicas.to_vec());
-        if new.isr.is_empty() {
+
+        let partition = self.with_isr(replicas.to_vec());
+        if partition.isr.is_empty() {
             let text = format!(
                 "Partition {index} would have no leader: each of its brokers is fenced or stopping."
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
-        Ok(new)
+        Ok(partition)
     }
 
     /// Checks that the brokers exist, without duplicates, and that there are as many as for the other partitions.
@@ -333,23 +379,25 @@ impl Machine {
         if replicas.is_empty() {
             return invalid("Each partition needs at least one replica.".to_owned());
         }
+
         // Sorted, so that duplicates are neighbours, and the reported error is the one that Kafka reports.
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
-        let mut before = None;
+        let mut previous = None;
         for broker in sorted {
             if self.broker(broker).is_none() {
                 return invalid(format!(
                     "The manual partition assignment includes broker {broker}, but no such broker is registered."
                 ));
             }
-            if before == Some(broker) {
+            if previous == Some(broker) {
                 return invalid(format!(
                     "The manual partition assignment includes the broker {broker} more than once."
                 ));
             }
-            before = Some(broker);
+            previous = Some(broker);
         }
+
         match factor {
             Some(factor) if factor != replicas.len() => invalid(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but this is not consistent \
@@ -360,7 +408,7 @@ impl Machine {
         }
     }
 
-    /// The record of a new partition.
+    /// The record that creates partition `index` of a topic, led by its first in-sync replica.
     pub(crate) fn partition_record(
         &self,
         topic_id: TopicId,
@@ -373,6 +421,7 @@ impl Machine {
             new.isr,
             new.replicas
         );
+
         let version = self.image().features.metadata_version();
         let directories = if version.is_directory_assignment_supported() {
             new.replicas.iter().map(|&broker| self.default_directory(broker)).collect()
@@ -395,13 +444,18 @@ impl Machine {
     }
 }
 
-fn created(
+/// Whether the topic is to be restored from records that `vltava undo` has kept.
+fn asks_for_restore(topic: &CreatableTopic) -> bool {
+    topic.configs.iter().any(|config| config.name == UNDO_SOURCE)
+}
+
+fn created_result(
     topic: &CreatableTopic,
     topic_id: TopicId,
     configs: Vec<CreatableTopicConfigs>,
     partitions: &[NewPartition],
 ) -> CreatableTopicResult {
-    let factor = partitions.first().map_or(0, |new| new.replicas.len());
+    let factor = partitions.first().map_or(0, |partition| partition.replicas.len());
     CreatableTopicResult {
         name: topic.name.clone(),
         topic_id,
@@ -420,15 +474,16 @@ struct DefaultConfigsCache {
 }
 
 impl DefaultConfigsCache {
-    fn of(
+    /// The settings of a topic with these `overrides`. Without any, `compute` is called only once.
+    fn get_or_compute(
         &mut self,
         overrides: &BTreeMap<String, String>,
-        work_out: impl FnOnce() -> Vec<CreatableTopicConfigs>,
+        compute: impl FnOnce() -> Vec<CreatableTopicConfigs>,
     ) -> Vec<CreatableTopicConfigs> {
         if overrides.is_empty() {
-            self.plain.get_or_insert_with(work_out).clone()
+            self.plain.get_or_insert_with(compute).clone()
         } else {
-            work_out()
+            compute()
         }
     }
 }
@@ -447,6 +502,7 @@ pub(crate) fn all_fenced(factor: i16) -> ApiError {
     ApiError::new(ErrorCode::InvalidReplicationFactor, text)
 }
 
+/// The topic names that appear more than once in the request.
 fn duplicates(request: &CreateTopicsRequest) -> BTreeSet<&str> {
     let mut seen = BTreeSet::new();
     request
@@ -457,25 +513,27 @@ fn duplicates(request: &CreateTopicsRequest) -> BTreeSet<&str> {
         .collect()
 }
 
+/// The settings that the request gives the topic. Fails if one of them has no value.
 fn overrides(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, ApiError> {
-    let without: Vec<&str> = topic
+    let null_names: Vec<&str> = topic
         .configs
         .iter()
         .filter(|config| config.value.is_none())
         .map(|config| config.name.as_str())
         .collect();
-    if !without.is_empty() {
-        let text = format!("Null value not supported for topic configs: {}", without.join(","));
+    if !null_names.is_empty() {
+        let text = format!("Null value not supported for topic configs: {}", null_names.join(","));
         return Err(ApiError::new(ErrorCode::InvalidConfig, text));
     }
-    let pairs = topic
+
+    Ok(topic
         .configs
         .iter()
-        .filter_map(|config| Some((config.name.clone(), config.value.clone()?)));
-    Ok(pairs.collect_map())
+        .filter_map(|config| Some((config.name.clone(), config.value.clone()?)))
+        .collect_map())
 }
 
-fn refused(name: &str, error: &ApiError) -> CreatableTopicResult {
+fn refused_result(name: &str, error: &ApiError) -> CreatableTopicResult {
     let (error_code, error_message) = code_and_message(&Err(error.clone()));
     CreatableTopicResult { name: name.to_owned(), error_code, error_message, ..Default::default() }
 }

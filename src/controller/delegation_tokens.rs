@@ -94,22 +94,22 @@ impl TokenIds {
     }
 }
 
-fn has_ended(token: &DelegationToken, now_ms: Millis) -> bool {
+fn has_expired(token: &DelegationToken, now_ms: Millis) -> bool {
     token.max_timestamp < now_ms || token.expiration_timestamp < now_ms
 }
 
-fn written(token: &DelegationToken) -> VersionedRecord {
+fn token_record(token: &DelegationToken) -> VersionedRecord {
     (MetadataRecord::DelegationToken(token.into()), 0)
 }
 
-fn removed(token_id: &str) -> VersionedRecord {
+fn removal_record(token_id: &str) -> VersionedRecord {
     let record =
         RemoveDelegationTokenRecord { token_id: token_id.to_owned(), ..Default::default() };
     (MetadataRecord::RemoveDelegationToken(record), 0)
 }
 
 /// `wanted`, capped at `limit`. As in Kafka, 0 or less means `limit`.
-fn within(wanted: Millis, limit: Millis) -> Millis {
+fn cap_period(wanted: Millis, limit: Millis) -> Millis {
     if wanted > 0 { wanted.min(limit) } else { limit }
 }
 
@@ -119,7 +119,7 @@ impl Machine {
         now.saturating_add(self.wall_ahead_ms)
     }
 
-    fn check_tokens(&self) -> Result<(), ErrorCode> {
+    fn check_tokens_enabled(&self) -> Result<(), ErrorCode> {
         if self.settings.tokens.key.is_none() {
             return Err(ErrorCode::DelegationTokenAuthDisabled);
         }
@@ -132,7 +132,7 @@ impl Machine {
 
     /// The token with this secret.
     fn token(&self, secret: &[u8]) -> Result<Arc<DelegationToken>, ErrorCode> {
-        self.check_tokens()?;
+        self.check_tokens_enabled()?;
         let id = self.token_ids.0.get(secret).ok_or(ErrorCode::DelegationTokenNotFound)?;
         let token = self.image().delegation_tokens.get(id);
         token.cloned().ok_or(ErrorCode::DelegationTokenNotFound)
@@ -153,39 +153,46 @@ impl Machine {
             token_requester_principal_name: context.principal.name().to_owned(),
             ..Default::default()
         };
-        let is_user =
+
+        let renewers_are_users =
             request.renewers.iter().all(|renewer| renewer.principal_type == Principal::USER);
-        let checked = self.check_tokens().and(if is_user {
-            Ok(())
-        } else {
-            Err(ErrorCode::InvalidPrincipalType)
-        });
-        if let Err(code) = checked {
+        let error = match self.check_tokens_enabled() {
+            Err(code) => Some(code),
+            Ok(()) if !renewers_are_users => Some(ErrorCode::InvalidPrincipalType),
+            Ok(()) => None,
+        };
+        if let Some(code) = error {
             response.error_code = code.code();
             return Decision::reply(ControllerReply::CreateDelegationToken(response));
         }
+
         let now_ms = self.wall_ms(now);
         let settings = self.settings.tokens.clone();
         let max_timestamp =
-            now_ms.saturating_add(within(request.max_lifetime_ms, settings.lifetime_max_ms));
-        let renewers = request.renewers.iter();
+            now_ms.saturating_add(cap_period(request.max_lifetime_ms, settings.lifetime_max_ms));
         let token = DelegationToken {
             token_id: self.new_token_id(),
             owner: owner.as_str().to_owned(),
             requester: context.principal.as_str().to_owned(),
-            renewers: renewers
+            renewers: request
+                .renewers
+                .iter()
                 .map(|renewer| format!("{}:{}", Principal::USER, renewer.principal_name))
                 .collect(),
             issue_timestamp: now_ms,
             max_timestamp,
             expiration_timestamp: max_timestamp.min(now_ms.saturating_add(settings.renewal_ms)),
         };
+
         response.issue_timestamp_ms = now_ms;
         response.expiry_timestamp_ms = token.expiration_timestamp;
         response.max_timestamp_ms = max_timestamp;
         response.hmac = settings.secret(&token.token_id).unwrap_or_default().into();
         response.token_id.clone_from(&token.token_id);
-        Decision::atomic(vec![written(&token)], ControllerReply::CreateDelegationToken(response))
+        Decision::atomic(
+            vec![token_record(&token)],
+            ControllerReply::CreateDelegationToken(response),
+        )
     }
 
     fn new_token_id(&mut self) -> String {
@@ -205,12 +212,16 @@ impl Machine {
         now: Millis,
     ) -> Decision<ControllerReply> {
         let now_ms = self.wall_ms(now);
-        let token = self.token(&request.hmac).and_then(|token| still_valid(token, now_ms));
-        match token.and_then(|token| renewable_by(&context.principal, token)) {
+        let token = self
+            .token(&request.hmac)
+            .and_then(|token| still_valid(token, now_ms))
+            .and_then(|token| renewable_by(&context.principal, token));
+        match token {
             Ok(token) => {
-                let renewal_ms = within(request.renew_period_ms, self.settings.tokens.renewal_ms);
+                let renewal_ms =
+                    cap_period(request.renew_period_ms, self.settings.tokens.renewal_ms);
                 let (record, expiry_timestamp_ms) =
-                    ending(&token, now_ms.saturating_add(renewal_ms));
+                    set_expiry(&token, now_ms.saturating_add(renewal_ms));
                 let response =
                     RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() };
                 Decision::atomic(vec![record], ControllerReply::RenewDelegationToken(response))
@@ -229,16 +240,17 @@ impl Machine {
         now: Millis,
     ) -> Decision<ControllerReply> {
         let now_ms = self.wall_ms(now);
-        let token = self.token(&request.hmac);
-        let token = token.and_then(|token| renewable_by(&context.principal, token));
-        let ended = token.and_then(|token| {
+        let token =
+            self.token(&request.hmac).and_then(|token| renewable_by(&context.principal, token));
+        let outcome = token.and_then(|token| {
             if request.expiry_time_period_ms < 0 {
-                return Ok((removed(&token.token_id), now_ms));
+                return Ok((removal_record(&token.token_id), now_ms));
             }
             let token = still_valid(token, now_ms)?;
-            Ok(ending(&token, now_ms.saturating_add(request.expiry_time_period_ms)))
+            Ok(set_expiry(&token, now_ms.saturating_add(request.expiry_time_period_ms)))
         });
-        match ended {
+
+        match outcome {
             Ok((record, expiry_timestamp_ms)) => {
                 let response =
                     ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() };
@@ -250,12 +262,13 @@ impl Machine {
         }
     }
 
-    /// Removes expired tokens. Also says whether more may be left.
+    /// Returns the records that remove expired tokens, and whether more may be left for another
+    /// pass.
     pub(crate) fn remove_expired_tokens(&self, now: Millis) -> (Vec<VersionedRecord>, bool) {
         let now_ms = self.wall_ms(now);
         let tokens = self.image().delegation_tokens.values();
-        let expired = tokens.filter(|token| has_ended(token, now_ms)).take(REMOVED_MAX);
-        let records: Vec<_> = expired.map(|token| removed(&token.token_id)).collect();
+        let expired = tokens.filter(|token| has_expired(token, now_ms)).take(REMOVED_MAX);
+        let records: Vec<_> = expired.map(|token| removal_record(&token.token_id)).collect();
         let more = records.len() == REMOVED_MAX;
         (records, more)
     }
@@ -263,12 +276,11 @@ impl Machine {
 
 /// The owner of a new token. Kafka's clients leave the owner empty to mean the caller.
 pub fn owner(request: &CreateDelegationTokenRequest, caller: &Principal) -> Principal {
-    let named = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    match named(&request.owner_principal_name) {
+    match request.owner_principal_name.as_deref() {
+        None | Some("") => caller.clone(),
         Some(name) => {
-            Principal::new(&named(&request.owner_principal_type).unwrap_or_default(), &name)
+            Principal::new(request.owner_principal_type.as_deref().unwrap_or_default(), name)
         }
-        None => caller.clone(),
     }
 }
 
@@ -289,11 +301,12 @@ fn still_valid(
     token: Arc<DelegationToken>,
     now_ms: Millis,
 ) -> Result<Arc<DelegationToken>, ErrorCode> {
-    if has_ended(&token, now_ms) { Err(ErrorCode::DelegationTokenExpired) } else { Ok(token) }
+    if has_expired(&token, now_ms) { Err(ErrorCode::DelegationTokenExpired) } else { Ok(token) }
 }
 
-/// The record of a token that expires at `end_ms`, capped by its maximum lifetime; and the resulting time.
-fn ending(token: &DelegationToken, end_ms: Millis) -> (VersionedRecord, Millis) {
+/// Returns the record that makes `token` expire at `end_ms`, but not after its maximum lifetime,
+/// and the resulting expiration time.
+fn set_expiry(token: &DelegationToken, end_ms: Millis) -> (VersionedRecord, Millis) {
     let expiration_timestamp = end_ms.min(token.max_timestamp);
-    (written(&DelegationToken { expiration_timestamp, ..token.clone() }), expiration_timestamp)
+    (token_record(&DelegationToken { expiration_timestamp, ..token.clone() }), expiration_timestamp)
 }

@@ -38,19 +38,24 @@ impl Machine {
         if let Err(error) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
             return refuse(error.code);
         }
+
         let mut records = Vec::new();
         let mut lost = Vec::new();
-        let each = request.directories.iter();
-        let directories = each
+        let directories = request
+            .directories
+            .iter()
             .map(|data| self.assign_directory(request.broker_id, data, &mut records, &mut lost))
             .collect();
         // A replica in a failed directory is out of sync.
-        let happening =
-            BrokerTransition { removed: Some(request.broker_id), ..BrokerTransition::default() };
-        self.update_partitions(lost, happening, &mut records);
-        Decision::of(records, AssignReplicasToDirsResponse { directories, ..Default::default() })
+        self.update_partitions(lost, BrokerTransition::leaving(request.broker_id), &mut records);
+        Decision::non_atomic(
+            records,
+            AssignReplicasToDirsResponse { directories, ..Default::default() },
+        )
     }
 
+    /// Assigns the replicas that `broker` reports in one directory, and adds the changes to
+    /// `records`. If the directory is not online, also adds their partitions to `lost`.
     fn assign_directory(
         &self,
         broker: NodeId,
@@ -58,35 +63,43 @@ impl Machine {
         records: &mut Vec<VersionedRecord>,
         lost: &mut Vec<TopicIdPartition>,
     ) -> DirectoryDataResponse {
-        let online = self.broker(broker).is_some_and(|broker| broker.has_online_dir(data.id));
-        let topics = data.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| {
+        let is_online = self.broker(broker).is_some_and(|broker| broker.has_online_dir(data.id));
+        let mut topics = Vec::with_capacity(data.topics.len());
+        for topic in &data.topics {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for partition in &topic.partitions {
                 let id = TopicIdPartition {
                     topic_id: topic.topic_id,
                     partition: partition.partition_index,
                 };
                 let code = match self.assign_replica(broker, id, data.id) {
                     Ok(record) => {
-                        // There is no record if the metadata has the directory already. The response is a success all
-                        // the same, or the broker would report it again.
+                        // There is no record if the metadata has the directory already. The
+                        // response is a success all the same, or the broker would report it again.
                         records.extend(record);
-                        lost.extend((!online).then_some(id));
+                        if !is_online {
+                            lost.push(id);
+                        }
                         ErrorCode::None
                     }
                     Err(code) => code,
                 };
-                PartitionDataResponse {
+                partitions.push(PartitionDataResponse {
                     partition_index: id.partition,
                     error_code: code.code(),
                     ..Default::default()
-                }
+                });
+            }
+            topics.push(TopicDataResponse {
+                topic_id: topic.topic_id,
+                partitions,
+                ..Default::default()
             });
-            let partitions = partitions.collect();
-            TopicDataResponse { topic_id: topic.topic_id, partitions, ..Default::default() }
-        });
-        DirectoryDataResponse { id: data.id, topics: topics.collect(), ..Default::default() }
+        }
+        DirectoryDataResponse { id: data.id, topics, ..Default::default() }
     }
 
+    /// The record that puts the replica of `broker` into `directory`; `None` if nothing changes.
     fn assign_replica(
         &self,
         broker: NodeId,
@@ -98,14 +111,17 @@ impl Machine {
         if !partition.is_replica(broker) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+
         // A new directory does not trigger an election: the broker leads or follows as before. But a partition may have
         // had no leader because this directory was unknown.
-        let online = self.broker(broker).is_some_and(|known| known.has_online_dir(directory));
+        let is_online =
+            self.broker(broker).is_some_and(|registration| registration.has_online_dir(directory));
         let mut change = self.change(topic, id.partition, partition, move |node| {
-            let is_there =
-                if node == broker { online } else { self.has_online_directory(node, partition) };
-            self.is_active(node) && (node == partition.leader || is_there)
+            let has_online_replica =
+                if node == broker { is_online } else { self.has_online_directory(node, partition) };
+            self.is_active(node) && (node == partition.leader || has_online_replica)
         });
+
         change.set_directory(broker, directory);
         if directory == DIRECTORY_LOST && partition.is_eligible_beside_leader(broker) {
             change.incomplete = Some(broker);

@@ -47,14 +47,17 @@ pub(crate) struct Rules {
     pub(crate) epoch_on_shrink: bool,
 }
 
-/// A change under construction: the current partition, and its new state.
+/// A change of a partition under construction. The caller edits the public fields, which start as
+/// copies of the partition's state, and [`Change::build`] derives the rest.
 #[doc(alias = "PartitionChangeBuilder")]
 pub(crate) struct Change<'a> {
     id: TopicIdPartition,
     partition: &'a PartitionRegistration,
     rules: Rules,
+    /// Whether a replica may lead now, as far as its broker and its log directory are concerned.
     acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
     default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
+    /// The replicas with their reported logs; `None` if some broker cannot report them.
     candidates: Box<dyn Fn() -> Option<Vec<Candidate>> + 'a>,
     pub(crate) election: Election,
     pub(crate) isr: Vec<NodeId>,
@@ -114,12 +117,14 @@ impl<'a> Change<'a> {
         (self.candidates)().is_some()
     }
 
-    /// The record of the change; none if nothing changes.
+    /// Completes a reassignment if possible, elects a leader if needed, and returns the record with
+    /// all differences from the current partition. `None` if nothing changes.
     pub(crate) fn build(mut self) -> Option<PartitionChangeRecord> {
         let mut record = unchanged(self.id);
         self.complete_reassignment();
         self.populate_elr();
         self.elect(&mut record);
+
         if record.leader == NO_LEADER_CHANGE
             && !contains_all(&self.replicas, &self.partition.replicas)
         {
@@ -127,20 +132,24 @@ impl<'a> Change<'a> {
             record.leader = self.partition.leader;
         }
         self.record_sets(&mut record);
-        if self.rules.epoch_on_shrink
-            && record.leader == NO_LEADER_CHANGE
-            && record.isr.as_ref().is_some_and(|isr| !contains_all(isr, &self.partition.isr))
-        {
+        let shrinks_isr =
+            record.isr.as_ref().is_some_and(|isr| !contains_all(isr, &self.partition.isr));
+        if self.rules.epoch_on_shrink && record.leader == NO_LEADER_CHANGE && shrinks_isr {
+            // This raises the leader epoch too.
             record.leader = self.partition.leader;
         }
+
         self.record_last_leader(&mut record);
         self.record_assignment(&mut record);
         if self.recovery != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery.code();
         }
-        if let Some(new) = self.inherited.filter(|it| Some(*it) != self.partition.inherited) {
-            record.unknown_tags = new.to_tags();
+        if let Some(inherited) = self.inherited
+            && Some(inherited) != self.partition.inherited
+        {
+            record.unknown_tags = inherited.to_tags();
         }
+
         self.assert_invariants(&record);
         (!is_noop(&record)).then_some(record)
     }
@@ -152,6 +161,7 @@ impl<'a> Change<'a> {
         let elr = record.eligible_leader_replicas.as_ref().unwrap_or(&before.elr);
         let replicas = record.replicas.as_ref().unwrap_or(&before.replicas);
         let leader = if record.leader == NO_LEADER_CHANGE { before.leader } else { record.leader };
+
         debug_assert!(
             leader == NO_LEADER || isr.contains(&leader),
             "the leader {leader} of {:?} is not in the in-sync set {isr:?}",
@@ -173,22 +183,22 @@ impl<'a> Change<'a> {
         );
     }
 
-    /// Completes a reassignment, if all new replicas are in sync: those that are to go are removed. If the partition
-    /// gets fewer replicas than before, all that stay must be in sync.
+    /// Completes a reassignment if all new replicas are in sync, by dropping the replicas to
+    /// remove. If the partition gets fewer replicas than before, all remaining replicas must be in
+    /// sync.
     fn complete_reassignment(&mut self) {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;
         }
-        let stay = |list: &[NodeId]| -> Vec<NodeId> {
-            list.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
-        };
-        let isr = stay(&self.isr);
-        let replicas = stay(&self.replicas);
+
+        let isr = without(&self.isr, &self.removing);
+        let replicas = without(&self.replicas, &self.removing);
         // Unless the replica count shrinks, only added replicas must be in sync: a dead one must not block the move.
         let needed = if self.adding.len() < self.removing.len() { &replicas } else { &self.adding };
         if isr.is_empty() || replicas.is_empty() || !contains_all(&isr, needed) {
             return;
         }
+
         self.isr = isr;
         self.replicas = replicas;
         self.removing.clear();
@@ -206,29 +216,35 @@ impl<'a> Change<'a> {
             self.elr.clear();
             return;
         }
+
         let candidates: BTreeSet<NodeId> =
             self.elr.iter().chain(&self.partition.isr).copied().collect();
-        let stays = |replica: &NodeId| {
-            self.replicas.contains(replica)
-                && !self.isr.contains(replica)
-                && self.incomplete != Some(*replica)
-        };
-        self.elr = candidates.into_iter().filter(stays).collect();
+        self.elr = candidates
+            .into_iter()
+            .filter(|replica| {
+                self.replicas.contains(replica)
+                    && !self.isr.contains(replica)
+                    && self.incomplete != Some(*replica)
+            })
+            .collect();
     }
 
+    /// Elects the leader, and puts it into `record` if it is not the current one.
     fn elect(&mut self, record: &mut PartitionChangeRecord) {
         let (leader, unclean) = self.find_leader();
         if leader == self.partition.leader {
             return;
         }
+
         // The new leader was merely eligible. Now it is the only replica in sync.
         if self.elr.contains(&leader) {
             self.isr = vec![leader];
             // If `min.insync.replicas` is 1, the new leader commits records alone, so the other eligible replicas will
             // lack them.
-            let is_enough = self.rules.isr_min <= 1;
-            self.elr.retain(|&replica| replica != leader && !is_enough);
+            let commits_alone = self.rules.isr_min <= 1;
+            self.elr.retain(|&replica| replica != leader && !commits_alone);
         }
+
         record.leader = leader;
         // The leader may lack committed records. Followers truncate their logs to match it, and the partition is marked
         // as recovering.
@@ -238,54 +254,60 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The new leader, or none; and whether it may lack committed records.
+    /// Returns the new leader, or `NO_LEADER`, and whether it may lack committed records.
     fn find_leader(&self) -> (NodeId, bool) {
-        let first = self.replicas.first().copied();
-        if let Some(preferred) =
-            first.filter(|&replica| self.election == Election::Preferred && self.is_valid(replica))
+        if self.election == Election::Preferred
+            && let Some(&preferred) = self.replicas.first()
+            && self.is_clean_leader(preferred)
         {
             return (preferred, false);
         }
         // Keep the leader if possible: a change makes every client look for the new one.
-        if self.is_valid(self.partition.leader) {
+        if self.is_clean_leader(self.partition.leader) {
             return (self.partition.leader, false);
         }
-        if let Some(online) = self.replicas.iter().copied().find(|&replica| self.is_valid(replica))
+        if let Some(online) =
+            self.replicas.iter().copied().find(|&replica| self.is_clean_leader(replica))
         {
             return (online, false);
         }
+
+        // No available replica is known to have all committed records. Compare the logs if
+        // possible.
         let is_unclean = matches!(self.election, Election::Unclean | Election::Forced);
         let is_planted = is_unclean && faults::is_planted("disaster-first-replica-leads");
-        if let Some(mut all) = (self.candidates)()
+        if let Some(mut candidates) = (self.candidates)()
             && !is_planted
         {
-            all.retain(|one| self.replicas.contains(&one.id));
-            for one in &mut all {
-                one.is_complete = self.isr.contains(&one.id) || self.elr.contains(&one.id);
-                one.may_lead = (self.acceptable)(one.id);
+            candidates.retain(|candidate| self.replicas.contains(&candidate.id));
+            for candidate in &mut candidates {
+                let id = candidate.id;
+                candidate.is_complete = self.isr.contains(&id) || self.elr.contains(&id);
+                candidate.may_lead = (self.acceptable)(id);
             }
-            let best = best_copy::choose(&all, self.election);
+            let best = best_copy::choose(&candidates, self.election);
             return (best.unwrap_or(NO_LEADER), best.is_some());
         }
+
+        // Otherwise Kafka's rules apply: the last known leader, or in an unclean election any
+        // working replica, even though it may lack committed records.
         if let Some(last) = self.last_known_leader() {
             return (last, true);
         }
-        // Any working replica, even though it may lack committed records: the topic's configuration allows it.
-        let any = self.replicas.iter().copied().find(|&replica| (self.acceptable)(replica));
-        match any.filter(|_| is_unclean) {
-            Some(unclean) => (unclean, true),
-            None => (NO_LEADER, false),
+        match self.replicas.iter().copied().find(|&replica| (self.acceptable)(replica)) {
+            Some(working) if is_unclean => (working, true),
+            _ => (NO_LEADER, false),
         }
     }
 
     /// Whether the replica has all committed records and may lead. Eligible replicas count only if none is in sync.
-    fn is_valid(&self, replica: NodeId) -> bool {
-        let safe = if self.isr.is_empty() {
+    fn is_clean_leader(&self, replica: NodeId) -> bool {
+        let is_complete = if self.isr.is_empty() {
             self.elr.contains(&replica)
         } else {
             self.isr.contains(&replica)
         };
-        safe && (self.acceptable)(replica)
+        is_complete && (self.acceptable)(replica)
     }
 
     /// Without in-sync and eligible replicas, Kafka elects the last known leader (KIP-966, "balanced").
@@ -299,13 +321,16 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Puts the in-sync set and the eligible set into `record`, if they have changed.
     fn record_sets(&mut self, record: &mut PartitionChangeRecord) {
+        // `record.isr` is already set only after an unclean election, which ends all eligibility.
         if record.isr.is_some() || !self.rules.elr {
             self.elr.clear();
         }
         if self.elr != self.partition.elr {
             record.eligible_leader_replicas = Some(self.elr.clone());
         }
+
         // Without eligible leader replicas, the last in-sync replica stays in the set even if its broker is dead,
         // because the set is the only record of which replica has the data. If that replica may have lost records, or
         // is removed, the logs must be compared instead.
@@ -318,6 +343,8 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Remembers the last leader while the partition has none, and forgets it once there is a new
+    /// one.
     fn record_last_leader(&self, record: &mut PartitionChangeRecord) {
         if !self.rules.elr {
             return;
@@ -329,14 +356,13 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Puts the replicas, their directories and the state of a reassignment into `record`, as far
+    /// as they have changed.
     fn record_assignment(&self, record: &mut PartitionChangeRecord) {
         if !self.replicas.is_empty() {
             if self.rules.directories {
-                let place = |replica| match self.directories.get(replica) {
-                    Some(&directory) => directory,
-                    None => (self.default_directory)(*replica),
-                };
-                let directories: Vec<Uuid> = self.replicas.iter().map(place).collect();
+                let directories: Vec<Uuid> =
+                    self.replicas.iter().map(|&replica| self.directory(replica)).collect();
                 if directories != self.partition.directories {
                     record.directories = Some(directories);
                 }
@@ -352,6 +378,13 @@ impl<'a> Change<'a> {
             record.adding_replicas = Some(self.adding.clone());
         }
     }
+
+    fn directory(&self, replica: NodeId) -> Uuid {
+        match self.directories.get(&replica) {
+            Some(&directory) => directory,
+            None => (self.default_directory)(replica),
+        }
+    }
 }
 
 /// An empty `PartitionChangeRecord`, which changes nothing.
@@ -365,8 +398,13 @@ pub(crate) fn unchanged(id: TopicIdPartition) -> PartitionChangeRecord {
     }
 }
 
-fn contains_all(all: &[NodeId], some: &[NodeId]) -> bool {
-    some.iter().all(|node| all.contains(node))
+fn contains_all(nodes: &[NodeId], subset: &[NodeId]) -> bool {
+    subset.iter().all(|node| nodes.contains(node))
+}
+
+/// The entries of `nodes` that are not in `excluded`, in their order.
+pub(crate) fn without(nodes: &[NodeId], excluded: &[NodeId]) -> Vec<NodeId> {
+    nodes.iter().copied().filter(|node| !excluded.contains(node)).collect()
 }
 
 fn is_noop(record: &PartitionChangeRecord) -> bool {

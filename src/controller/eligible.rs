@@ -8,9 +8,9 @@ use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::types::{NodeId, TopicIdPartition};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
 
-/// The record that gives a partition without a leader its eligible replicas back, after a new `min.insync.replicas` has
-/// cleared them; none where there were none. Nothing was written since the last leader has gone, so they still have all
-/// committed records.
+/// The record that gives a leaderless partition its eligible replicas back, after a new
+/// `min.insync.replicas` has cleared them. Nothing was written since the last leader has gone, so
+/// they still have all committed records. `None` if the partition needs no such record.
 pub(crate) fn restore(
     id: TopicIdPartition,
     partition: &PartitionRegistration,
@@ -33,7 +33,7 @@ pub(crate) fn restore(
 
 /// The record that prepares a partition for turning eligible leader replicas off; none if it has no such replicas. The
 /// last in-sync replica then stays in the in-sync set, which is the only record of which replica has the data.
-pub(crate) fn give_up(
+pub(crate) fn remove_elr(
     id: TopicIdPartition,
     partition: &PartitionRegistration,
 ) -> Option<PartitionChangeRecord> {
@@ -42,7 +42,7 @@ pub(crate) fn give_up(
     }
     let last = best_eligible(partition).or(partition.last_known_elr.first().copied());
     Some(PartitionChangeRecord {
-        isr: last.filter(|_| partition.isr.is_empty()).map(|last| vec![last]),
+        isr: if partition.isr.is_empty() { last.map(|last| vec![last]) } else { None },
         eligible_leader_replicas: Some(Vec::new()),
         last_known_elr: Some(Vec::new()),
         ..unchanged(id)

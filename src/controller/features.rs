@@ -11,14 +11,13 @@ use std::collections::BTreeMap;
 
 use crate::eligible;
 use crate::machine::Machine;
-use crate::requests::{Decision, explained};
+use crate::requests::{Decision, standard_message};
 use vltava_metadata::MetadataVersion;
 use vltava_metadata::cluster::VersionRange;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::{self, ELR_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
@@ -37,7 +36,7 @@ enum UpdateDirection {
 
 impl UpdateDirection {
     /// The direction that a feature update allows. Before request version 1, one flag allowed all downgrades.
-    fn of(update: &FeatureUpdateKey, version: i16) -> Option<Self> {
+    fn from_update(update: &FeatureUpdateKey, version: i16) -> Option<Self> {
         match (version, update.upgrade_type) {
             (0, _) if update.allow_downgrade => Some(Self::DownSafe),
             (0, _) | (_, 1) => Some(Self::Up),
@@ -49,7 +48,7 @@ impl UpdateDirection {
 }
 
 impl Machine {
-    /// Changes all requested levels, or none.
+    /// Changes all requested feature levels, or none of them if one is invalid.
     pub(crate) fn update_features(
         &self,
         request: &UpdateFeaturesRequest,
@@ -66,38 +65,42 @@ impl Machine {
         let mut records = Vec::new();
         for update in &request.feature_updates {
             match self.update_feature(update, version, &proposed) {
-                Ok(new) => records.extend(new),
-                Err(error) => return Decision::reply(refused(&error)),
+                Ok(record) => records.extend(record),
+                Err(error) => return Decision::reply(refused_response(&error)),
             }
         }
-        let turns_elr_on = request
-            .feature_updates
+
+        let updates = &request.feature_updates;
+        let turns_elr_on = updates
             .iter()
             .any(|update| update.feature == ELR_VERSION && update.max_version_level > 0);
         if turns_elr_on {
-            // Put the `min.insync.replicas` records first, so that no broker has its own value at any offset where
-            // eligible leader replicas are on.
+            // Put the `min.insync.replicas` records first, so that no broker has its own value at
+            // any offset where eligible leader replicas are on.
             records.splice(0..0, self.elr_safety_records());
         }
-        let turns_elr_off = |update: &FeatureUpdateKey| {
-            update.feature == ELR_VERSION && update.max_version_level == 0
-        };
-        if self.is_elr_enabled() && request.feature_updates.iter().any(turns_elr_off) {
+        let turns_elr_off = updates
+            .iter()
+            .any(|update| update.feature == ELR_VERSION && update.max_version_level == 0);
+        if self.is_elr_enabled() && turns_elr_off {
             records.splice(0..0, self.records_without_elr());
         }
-        let raises_kraft = |update: &FeatureUpdateKey| {
+
+        let raises_kraft_version = updates.iter().any(|update| {
             update.feature == KRAFT_VERSION
                 && update.max_version_level > self.settings.kraft_version
-        };
-        let upgrades_quorum =
-            !request.validate_only && request.feature_updates.iter().any(raises_kraft);
+        });
+        let upgrades_quorum = !request.validate_only && raises_kraft_version;
         if request.validate_only {
             records.clear();
         }
-        let decision = Decision::atomic(records, accepted(request, version));
+        let decision = Decision::atomic(records, accepted_response(request, version));
         Decision { upgrades_quorum, ..decision }
     }
 
+    /// Validates the update of one feature, and returns its record. `proposed` has the levels of
+    /// all features after the request. `kraft.version` has no record here, because the quorum
+    /// writes it.
     fn update_feature(
         &self,
         update: &FeatureUpdateKey,
@@ -110,7 +113,8 @@ impl Machine {
             let text = format!("Invalid update version {level} for feature {name}. {why}");
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
         };
-        let Some(way) = UpdateDirection::of(update, version) else {
+
+        let Some(direction) = UpdateDirection::from_update(update, version) else {
             return invalid("The request has an unknown upgrade type.");
         };
         if level < 0 {
@@ -119,21 +123,23 @@ impl Machine {
         if let Some(why) = self.reason_not_supported(name, level) {
             return invalid(&why);
         }
+
         let current = match name {
             KRAFT_VERSION => self.settings.kraft_version,
             _ => self.image().features.level(name),
         };
-        if level < current && way == UpdateDirection::Up {
+        if level < current && direction == UpdateDirection::Up {
             return invalid(
                 "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
                  downgrade.",
             );
         }
-        if level > current && way != UpdateDirection::Up {
+        if level > current && direction != UpdateDirection::Up {
             return invalid("Can't downgrade to a newer version.");
         }
+
         match name {
-            METADATA_VERSION => self.check_metadata_version(level, way)?,
+            METADATA_VERSION => self.check_metadata_version(level, direction)?,
             KRAFT_VERSION if level == current => return Ok(None),
             KRAFT_VERSION if level < current => {
                 return invalid("Can't downgrade the version of this feature.");
@@ -153,32 +159,28 @@ impl Machine {
 
     /// The reason why some node does not support the level, if there is one.
     fn reason_not_supported(&self, name: &str, level: i16) -> Option<String> {
-        let none = VersionRange { min: 0, max: 0 };
-        let reason = |who: String, range: VersionRange| match range {
-            // Level 0 switches a feature off, and the metadata version cannot be off.
-            range if range.contains(level) && (name, level) != (METADATA_VERSION, 0) => None,
-            VersionRange { max: 0, .. } => Some(format!("{who} does not support this feature.")),
-            VersionRange { min, max } => Some(format!("{who} only supports versions {min}-{max}")),
-        };
-        let own = features::supported()
-            .find(|(known, _)| *known == name)
-            .map_or(none, |(_, range)| range);
-        let brokers =
-            self.brokers().map(|broker| ("Broker", broker.id, broker.supported_features.get(name)));
+        // For this node, use the levels of this build: its registration may be from an earlier
+        // release.
+        let node_id = self.settings.node_id;
+        let own_range = features::supported().find(|(feature, _)| *feature == name);
+        if let Some(why) = reason_out_of_range(name, level, own_range.map(|(_, range)| range)) {
+            return Some(format!("Local controller {node_id} {why}"));
+        }
+
+        for broker in self.brokers() {
+            let range = broker.supported_features.get(name).copied();
+            if let Some(why) = reason_out_of_range(name, level, range) {
+                return Some(format!("Broker {} {why}", broker.id));
+            }
+        }
         let controllers = self.image().cluster.controllers.values();
-        // Skip this node's own registration, which may be from an earlier release: the levels that this build supports
-        // are more reliable.
-        let others = controllers.filter(|controller| controller.id != self.settings.node_id);
-        let controllers =
-            others.map(|other| ("Controller", other.id, other.supported_features.get(name)));
-        let of_others = || {
-            brokers.chain(controllers).find_map(|(kind, id, range)| {
-                reason(format!("{kind} {id}"), range.copied().unwrap_or(none))
-            })
-        };
-        reason(format!("Local controller {}", self.settings.node_id), own)
-            .or_else(of_others)
-            .or_else(|| self.reason_not_known())
+        for controller in controllers.filter(|controller| controller.id != node_id) {
+            let range = controller.supported_features.get(name).copied();
+            if let Some(why) = reason_out_of_range(name, level, range) {
+                return Some(format!("Controller {} {why}", controller.id));
+            }
+        }
+        self.reason_not_known()
     }
 
     /// A reason to refuse every level: some controller has never registered. It may not support the level, and would
@@ -190,14 +192,22 @@ impl Machine {
         if !has_registrations || self.settings.kraft_version > 0 {
             return None;
         }
-        let known = &self.image().cluster.controllers;
-        let is_unknown = |id: &NodeId| *id != self.settings.node_id && !known.contains_key(id);
+        let registered = &self.image().cluster.controllers;
         let voters = self.settings.config.controller_quorum_voters();
-        let id = voters.iter().map(|voter| voter.id).find(is_unknown)?;
+        let id = voters
+            .iter()
+            .map(|voter| voter.id)
+            .find(|id| *id != self.settings.node_id && !registered.contains_key(id))?;
         Some(format!("controller {id} has not registered, so its features are unknown"))
     }
 
-    fn check_metadata_version(&self, level: i16, way: UpdateDirection) -> Result<(), ApiError> {
+    /// Checks that `level` is a known metadata version, and that a downgrade to it loses no
+    /// metadata.
+    fn check_metadata_version(
+        &self,
+        level: i16,
+        direction: UpdateDirection,
+    ) -> Result<(), ApiError> {
         let current = self.image().features.metadata_version();
         let refuse = |text: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
         let Some(wanted) = MetadataVersion::from_level(level) else {
@@ -210,7 +220,8 @@ impl Machine {
         if wanted >= current || !loses_metadata(current, wanted) {
             return Ok(());
         }
-        let why = match way {
+
+        let why = match direction {
             UpdateDirection::DownUnsafe => {
                 "Unsafe metadata downgrade is not supported in this version."
             }
@@ -237,15 +248,16 @@ impl Machine {
             };
             (MetadataRecord::Config(record), 0)
         };
+
         let mut records = Vec::new();
         if configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS).is_none() {
             records.push(record("", Some(self.settings.config.min_insync_replicas().to_string())));
         }
-        let own = configs
+        let with_own_value = configs
             .of_kind(ResourceType::BROKER)
             .filter(|(name, _)| !name.is_empty())
             .filter(|(_, settings)| settings.contains_key(MIN_INSYNC_REPLICAS));
-        records.extend(own.map(|(name, _)| record(name, None)));
+        records.extend(with_own_value.map(|(name, _)| record(name, None)));
         records
     }
 
@@ -253,8 +265,20 @@ impl Machine {
     /// that feature is off.
     fn records_without_elr(&self) -> Vec<VersionedRecord> {
         let partitions = self.image().topics.iter().flat_map(|topic| topic.registrations());
-        let changes = partitions.filter_map(|(id, partition)| eligible::give_up(id, partition));
+        let changes = partitions.filter_map(|(id, partition)| eligible::remove_elr(id, partition));
         changes.map(|change| self.change_record(change)).collect()
+    }
+}
+
+/// The reason why a node that supports `range` of the feature `name` cannot run at `level`, as the
+/// end of a sentence. A node that does not name the feature has no range, and supports only
+/// level 0.
+fn reason_out_of_range(name: &str, level: i16, range: Option<VersionRange>) -> Option<String> {
+    match range.unwrap_or(VersionRange { min: 0, max: 0 }) {
+        // Level 0 switches a feature off, and the metadata version cannot be off.
+        range if range.contains(level) && (name, level) != (METADATA_VERSION, 0) => None,
+        VersionRange { max: 0, .. } => Some("does not support this feature.".to_owned()),
+        VersionRange { min, max } => Some(format!("only supports versions {min}-{max}")),
     }
 }
 
@@ -269,16 +293,17 @@ fn changes_metadata(version: MetadataVersion) -> bool {
     !matches!(version.level(), 9 | 10 | 12 | 16 | 18..=22 | 24..=29 | 31 | 34..)
 }
 
+/// Checks that the feature has this level, and that the `proposed` levels meet its dependencies.
 fn check_dependencies(
     name: &str,
     level: i16,
     proposed: &BTreeMap<&str, i16>,
 ) -> Result<(), String> {
-    let found = Feature::find(name).and_then(|feature| feature.level(level));
-    let Some(found) = found else {
+    let feature_level = Feature::find(name).and_then(|feature| feature.level(level));
+    let Some(feature_level) = feature_level else {
         return Err(format!("No feature:{name} with feature level {level}"));
     };
-    for &(needed, least) in found.dependencies {
+    for &(needed, least) in feature_level.dependencies {
         if proposed.get(needed).is_none_or(|&level| level < least) {
             return Err(format!("{name}={level} needs {needed}={least} or higher"));
         }
@@ -291,7 +316,7 @@ fn level_record(name: &str, feature_level: i16) -> VersionedRecord {
     (MetadataRecord::FeatureLevel(record), 0)
 }
 
-fn refused(error: &ApiError) -> UpdateFeaturesResponse {
+fn refused_response(error: &ApiError) -> UpdateFeaturesResponse {
     let text = format!(
         "The update failed for all features since the following feature had an error: {}",
         error.text()
@@ -303,12 +328,12 @@ fn refused(error: &ApiError) -> UpdateFeaturesResponse {
     }
 }
 
-fn accepted(request: &UpdateFeaturesRequest, version: i16) -> UpdateFeaturesResponse {
+fn accepted_response(request: &UpdateFeaturesRequest, version: i16) -> UpdateFeaturesResponse {
     let mut response = UpdateFeaturesResponse { error_message: None, ..Default::default() };
     if version <= 1 {
         let result = |update: &FeatureUpdateKey| UpdatableFeatureResult {
             feature: update.feature.clone(),
-            error_message: explained(ErrorCode::None),
+            error_message: standard_message(ErrorCode::None),
             ..Default::default()
         };
         response.results = request.feature_updates.iter().map(result).collect();

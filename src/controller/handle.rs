@@ -72,6 +72,7 @@ impl ControllerHandle {
             }
             None => TIME_LIMIT,
         };
+
         let misdirected = context.misdirected.clone();
         let (answer, answered) = oneshot::channel();
         let asking = async {
@@ -84,8 +85,11 @@ impl ControllerHandle {
         let answer = tokio::time::timeout(time_limit, asking)
             .await
             .unwrap_or(Err(ErrorCode::RequestTimedOut));
-        if let (Err(ErrorCode::NotController), Some(noted)) = (&answer, misdirected) {
-            noted.store(true, Ordering::Release);
+
+        if matches!(answer, Err(ErrorCode::NotController))
+            && let Some(misdirected) = misdirected
+        {
+            misdirected.store(true, Ordering::Release);
         }
         answer
     }

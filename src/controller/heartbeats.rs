@@ -62,6 +62,7 @@ pub(crate) struct Heartbeat {
 struct Broker {
     /// Whether the broker is fenced, by the latest record or by a decision that is not written yet.
     fenced: bool,
+    /// How far the broker has read the metadata log, by its last heartbeat; −1 before the first.
     metadata_offset: Offset,
     /// The offset that all other brokers must have read before this one may stop.
     shutdown_offset: Option<Offset>,
@@ -117,10 +118,9 @@ impl Heartbeats {
     }
 
     /// Updates the state of the links to brokers. A lost link soon ends its broker's session.
-    pub(crate) fn see_links(&mut self, links: &BTreeMap<NodeId, Link>, now: Millis) {
+    pub(crate) fn update_links(&mut self, links: &BTreeMap<NodeId, Link>, now: Millis) {
         self.links.clone_from(links);
-        let lost = |id: &NodeId| links.get(id).is_some_and(|link| link.is_lost);
-        self.lost_since.retain(|id, _| lost(id));
+        self.lost_since.retain(|id, _| links.get(id).is_some_and(|link| link.is_lost));
         for (&id, _) in links.iter().filter(|(_, link)| link.is_lost) {
             self.lost_since.entry(id).or_insert(now);
         }
@@ -133,7 +133,7 @@ impl Heartbeats {
 
     /// Whether this broker incarnation has lost all its connections since its last heartbeat. If so, a new incarnation
     /// may replace it.
-    fn was_lost(&self, (id, epoch): (NodeId, i64)) -> bool {
+    fn was_lost(&self, id: NodeId, epoch: i64) -> bool {
         let Some(link) = self.links.get(&id) else { return false };
         link.is_lost || self.returns.get(&(id, epoch)).is_some_and(|before| *before < link.returns)
     }
@@ -153,7 +153,9 @@ impl Heartbeats {
                 late_ms,
                 "the controller was paused; broker sessions are extended by the same time"
             );
-            self.contacts.values_mut().for_each(|then| *then = now.min(*then + late_ms));
+            for last_contact in self.contacts.values_mut() {
+                *last_contact = now.min(*last_contact + late_ms);
+            }
         }
     }
 
@@ -163,6 +165,7 @@ impl Heartbeats {
         self.returns.remove(&(id, epoch));
     }
 
+    /// Notes whether the broker is fenced after a heartbeat, and how far it has read the metadata.
     pub(crate) fn touch(&mut self, id: NodeId, fenced: bool, metadata_offset: Offset) {
         self.register(id, fenced);
         if let Some(broker) = self.brokers.get_mut(&id) {
@@ -170,15 +173,19 @@ impl Heartbeats {
         }
     }
 
+    /// Whether this broker incarnation counts as alive, so that no other may register with its id.
     pub(crate) fn has_valid_session(&self, id: NodeId, epoch: i64, now: Millis) -> bool {
         let key = (id, epoch);
         self.assumed.get(&key).is_none_or(|until| now < *until)
-            && !self.was_lost(key)
-            && self.contacts.get(&key).is_some_and(|&then| !self.is_expired(then, now))
+            && !self.was_lost(id, epoch)
+            && self
+                .contacts
+                .get(&key)
+                .is_some_and(|&last_contact| !self.is_expired(last_contact, now))
     }
 
-    fn is_expired(&self, then: Millis, now: Millis) -> bool {
-        now > then && then.saturating_add(self.session_timeout_ms) < now
+    fn is_expired(&self, last_contact: Millis, now: Millis) -> bool {
+        now > last_contact && last_contact.saturating_add(self.session_timeout_ms) < now
     }
 
     /// Whether the broker has no connection left, and has not come back in time.
@@ -188,8 +195,10 @@ impl Heartbeats {
 
     /// Removes and returns one broker whose session is over: it was silent for too long, or it is gone.
     pub(crate) fn take_expired(&mut self, now: Millis) -> Option<(NodeId, i64)> {
-        let is_over = |id, then| self.is_expired(then, now) || self.is_gone(id, now);
-        let (&key, _) = self.contacts.iter().find(|&(&(id, _), &then)| is_over(id, then))?;
+        let is_over =
+            |id, last_contact| self.is_expired(last_contact, now) || self.is_gone(id, now);
+        let (&key, _) =
+            self.contacts.iter().find(|&(&(id, _), &last_contact)| is_over(id, last_contact))?;
         self.contacts.remove(&key);
         self.returns.remove(&key);
         self.assumed.remove(&key);
@@ -198,10 +207,9 @@ impl Heartbeats {
 
     /// The earliest time at which a session may expire.
     pub(crate) fn next_expiry(&self) -> Option<Millis> {
-        self.contacts
-            .values()
-            .min()
-            .map(|then| then.saturating_add(self.session_timeout_ms).saturating_add(1))
+        self.contacts.values().min().map(|last_contact| {
+            last_contact.saturating_add(self.session_timeout_ms).saturating_add(1)
+        })
     }
 
     pub(crate) fn is_shutting_down(&self, id: NodeId) -> bool {
@@ -225,17 +233,21 @@ impl Heartbeats {
             return (BrokerState::Fenced, BrokerState::Fenced);
         };
         if let Some(shutdown_offset) = broker.shutdown_offset {
-            let now = BrokerState::ControlledShutdown;
             let others_have_read = shutdown_offset <= self.lowest_active_offset();
-            let done = !heartbeat.leads && others_have_read;
-            return (now, if done { BrokerState::ShutdownNow } else { now });
+            let next = if !heartbeat.leads && others_have_read {
+                BrokerState::ShutdownNow
+            } else {
+                BrokerState::ControlledShutdown
+            };
+            return (BrokerState::ControlledShutdown, next);
         }
         if broker.fenced {
-            return (BrokerState::Fenced, next_of_fenced(heartbeat));
+            return (BrokerState::Fenced, next_state_when_fenced(heartbeat));
         }
-        (BrokerState::Unfenced, next_of_unfenced(heartbeat))
+        (BrokerState::Unfenced, next_state_when_unfenced(heartbeat))
     }
 
+    /// The metadata offset that all unfenced brokers have read, apart from those that shut down.
     fn lowest_active_offset(&self) -> Offset {
         let active = self
             .brokers
@@ -245,7 +257,7 @@ impl Heartbeats {
     }
 }
 
-fn next_of_fenced(heartbeat: &Heartbeat) -> BrokerState {
+fn next_state_when_fenced(heartbeat: &Heartbeat) -> BrokerState {
     if heartbeat.wants_shut_down {
         BrokerState::ShutdownNow
     } else if !heartbeat.wants_fence
@@ -258,7 +270,7 @@ fn next_of_fenced(heartbeat: &Heartbeat) -> BrokerState {
     }
 }
 
-fn next_of_unfenced(heartbeat: &Heartbeat) -> BrokerState {
+fn next_state_when_unfenced(heartbeat: &Heartbeat) -> BrokerState {
     match (heartbeat.wants_fence, heartbeat.wants_shut_down) {
         (true, true) => BrokerState::ShutdownNow,
         (true, false) => BrokerState::Fenced,

@@ -64,13 +64,13 @@ impl Index {
 
     fn remove(&mut self, id: TopicIdPartition, partition: &PartitionRegistration) {
         for node in &partition.isr {
-            take(&mut self.in_sync, node, id);
+            remove_from_set(&mut self.in_sync, node, id);
         }
         for node in &partition.elr {
-            take(&mut self.eligible, node, id);
+            remove_from_set(&mut self.eligible, node, id);
         }
         for directory in &partition.directories {
-            take(&mut self.in_directory, directory, id);
+            remove_from_set(&mut self.in_directory, directory, id);
         }
         if let Some(count) = self.leads.get_mut(&partition.leader) {
             *count -= 1;
@@ -99,8 +99,8 @@ impl Index {
 
     /// The partitions with eligible leader replicas.
     pub(crate) fn eligible_anywhere(&self) -> Vec<TopicIdPartition> {
-        let all: Partitions = self.eligible.values().flatten().copied().collect();
-        all.into_iter().collect()
+        let partitions: Partitions = self.eligible.values().flatten().copied().collect();
+        partitions.into_iter().collect()
     }
 
     /// The partitions with a replica in `directory`.
@@ -123,7 +123,8 @@ fn list(partitions: Option<&Partitions>) -> Vec<TopicIdPartition> {
     partitions.into_iter().flatten().copied().collect()
 }
 
-fn take<K: Ord>(map: &mut BTreeMap<K, Partitions>, key: &K, id: TopicIdPartition) {
+/// Removes `id` from the set of `key`, and drops the set if it becomes empty.
+fn remove_from_set<K: Ord>(map: &mut BTreeMap<K, Partitions>, key: &K, id: TopicIdPartition) {
     if let Some(partitions) = map.get_mut(key) {
         partitions.remove(&id);
         if partitions.is_empty() {

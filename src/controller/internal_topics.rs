@@ -47,9 +47,12 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
         {
             return schemas_topic(config);
         }
-        _ => return topic(name, config.size_on_demand(), Vec::new()),
+        _ => {
+            let (num_partitions, replication_factor) = config.size_on_demand();
+            (num_partitions, replication_factor, Vec::new())
+        }
     };
-    topic(name, (num_partitions, replication_factor), settings)
+    creatable_topic(name, num_partitions, replication_factor, settings)
 }
 
 /// The topic of the schema registry. Each record is synced: a power failure must not free a schema id that is in use.
@@ -62,16 +65,18 @@ pub fn schemas_topic(config: &Config) -> CreatableTopic {
     ]
     .map(|(name, value)| (name, value.to_owned()))
     .into();
-    topic(
+    creatable_topic(
         config.schema_registry_topic(),
-        (1, config.schema_registry_topic_replication_factor()),
+        1,
+        config.schema_registry_topic_replication_factor(),
         settings,
     )
 }
 
-fn topic(
+fn creatable_topic(
     name: &str,
-    (num_partitions, replication_factor): (i32, i16),
+    num_partitions: i32,
+    replication_factor: i16,
     settings: Vec<(&str, String)>,
 ) -> CreatableTopic {
     let config = |(name, value): (&str, String)| CreatableTopicConfig {

@@ -25,7 +25,8 @@ const UNCLEAN: i8 = 1;
 const ELECTIONS_PER_PASS_MAX: usize = 1_000;
 
 impl Machine {
-    /// Elects leaders for the named partitions, or for all; each partition has its own result.
+    /// Handles ElectLeaders: elects leaders for the named partitions, or for all partitions if none
+    /// are named. Each partition has its own result.
     pub(crate) fn elect_leaders(
         &self,
         request: &ElectLeadersRequest,
@@ -35,44 +36,42 @@ impl Machine {
             UNCLEAN => Election::Forced,
             other => {
                 let text = format!("Unknown election type {other}");
-                return Decision::reply(all_refused(
-                    request,
-                    &ApiError::new(ErrorCode::InvalidRequest, text),
-                ));
+                let error = ApiError::new(ErrorCode::InvalidRequest, text);
+                return Decision::reply(all_refused(request, &error));
             }
         };
+
         let mut records = Vec::new();
         let mut results = Vec::new();
         match &request.topic_partitions {
             Some(topics) => {
                 for topic in topics {
-                    let each = topic
-                        .partitions
-                        .iter()
-                        .map(|&index| self.elected(&topic.topic, index, election, &mut records));
-                    results.push(result_of(&topic.topic, each.collect()));
+                    let outcomes = topic.partitions.iter().map(|&index| {
+                        self.elect_partition(&topic.topic, index, election, &mut records)
+                    });
+                    results.push(topic_result(&topic.topic, outcomes.collect()));
                 }
             }
             None => {
                 for topic in self.image().topics.iter() {
-                    let each = topic
-                        .partitions
-                        .iter()
-                        .map(|(index, _)| self.elected(&topic.name, index, election, &mut records));
+                    let outcomes = topic.partitions.iter().map(|(index, _)| {
+                        self.elect_partition(&topic.name, index, election, &mut records)
+                    });
                     // Partitions that need no election are left out, or the response would list every partition.
-                    let needed = each
+                    let needed = outcomes
                         .filter(|result| result.error_code != ErrorCode::ElectionNotNeeded.code());
-                    results.push(result_of(&topic.name, needed.collect()));
+                    results.push(topic_result(&topic.name, needed.collect()));
                 }
             }
         }
-        Decision::of(
+        Decision::non_atomic(
             records,
             ElectLeadersResponse { replica_election_results: results, ..Default::default() },
         )
     }
 
-    fn elected(
+    /// Holds one election, adds its record to `records`, and returns the result for the response.
+    fn elect_partition(
         &self,
         topic: &str,
         index: PartitionId,
@@ -84,23 +83,23 @@ impl Machine {
                 records.push(record);
                 PartitionResult { partition_id: index, ..Default::default() }
             }
-            Err(error) => failed(index, &error),
+            Err(error) => failed_result(index, &error),
         }
     }
 
     /// The record of one election, or an error if no election is needed or no replica is suitable.
     fn elect(
         &self,
-        topic: &str,
+        name: &str,
         index: PartitionId,
         election: Election,
     ) -> Result<VersionedRecord, ApiError> {
         let unknown = |text: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
-        let found =
-            self.topic(topic).ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
-        let partition = found.partition(index);
-        let partition =
-            partition.ok_or_else(|| unknown(format!("No such partition as {topic}-{index}")))?;
+        let topic = self.topic(name).ok_or_else(|| unknown(format!("No such topic as {name}")))?;
+        let partition = topic
+            .partition(index)
+            .ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
+
         // A preferred election is not needed if it changes nothing. An unclean one is not needed if there is any
         // leader, because it may lose data.
         let needless = match election {
@@ -110,12 +109,18 @@ impl Machine {
         if needless {
             return Err(ErrorCode::ElectionNotNeeded.into());
         }
-        self.election_record(found, index, partition, election).ok_or(match election {
+        if let Some(record) = self.election_record(topic, index, partition, election) {
+            return Ok(record);
+        }
+
+        Err(match election {
             Election::Preferred => ErrorCode::PreferredLeaderNotAvailable.into(),
-            _ if partition.replicas.iter().any(|node| self.serves(*node, partition)) => ApiError::new(
-                ErrorCode::EligibleLeadersNotAvailable,
-                "The running replicas have not all reported their logs yet, or have none: see `vltava why leader`.",
-            ),
+            _ if partition.replicas.iter().any(|node| self.serves(*node, partition)) => {
+                ApiError::new(
+                    ErrorCode::EligibleLeadersNotAvailable,
+                    "The running replicas have not all reported their logs yet, or have none: see `vltava why leader`.",
+                )
+            }
             _ => ErrorCode::EligibleLeadersNotAvailable.into(),
         })
     }
@@ -134,7 +139,7 @@ impl Machine {
 
     /// Returns leadership to preferred leaders that are in sync again. The flag tells whether another pass is needed.
     pub(crate) fn balance_leaders(&self) -> (Vec<VersionedRecord>, bool) {
-        self.elect_some(self.index.imbalanced().iter(), Election::Preferred)
+        self.elect_limited(self.index.imbalanced().iter(), Election::Preferred)
     }
 
     /// Elects leaders that may lack data for partitions without one, where the topic allows it. The flag tells whether
@@ -145,11 +150,11 @@ impl Machine {
             self.partition(id)
                 .is_some_and(|(topic, _)| self.is_unclean_election_enabled(&topic.name))
         });
-        self.elect_some(allowed, Election::Unclean)
+        self.elect_limited(allowed, Election::Unclean)
     }
 
     /// Runs a limited number of elections. The flag tells whether more are left for the next pass.
-    fn elect_some<'a>(
+    fn elect_limited<'a>(
         &self,
         partitions: impl Iterator<Item = &'a TopicIdPartition>,
         election: Election,
@@ -166,11 +171,11 @@ impl Machine {
     }
 }
 
-fn result_of(topic: &str, partition_result: Vec<PartitionResult>) -> ReplicaElectionResult {
+fn topic_result(topic: &str, partition_result: Vec<PartitionResult>) -> ReplicaElectionResult {
     ReplicaElectionResult { topic: topic.to_owned(), partition_result, ..Default::default() }
 }
 
-fn failed(partition_id: PartitionId, error: &ApiError) -> PartitionResult {
+fn failed_result(partition_id: PartitionId, error: &ApiError) -> PartitionResult {
     PartitionResult {
         partition_id,
         error_code: error.code.code(),
@@ -182,9 +187,9 @@ fn failed(partition_id: PartitionId, error: &ApiError) -> PartitionResult {
 fn all_refused(request: &ElectLeadersRequest, error: &ApiError) -> ElectLeadersResponse {
     let topics = request.topic_partitions.iter().flatten();
     let results = topics.map(|topic| {
-        result_of(
+        topic_result(
             &topic.topic,
-            topic.partitions.iter().map(|&index| failed(index, error)).collect(),
+            topic.partitions.iter().map(|&index| failed_result(index, error)).collect(),
         )
     });
     ElectLeadersResponse {

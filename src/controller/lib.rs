@@ -14,11 +14,11 @@
 //!    settings change. `best_copy` compares the logs when no replica is known to have all records.
 //! 4. `registration`, `brokers` and `heartbeats`: a broker's lifecycle. `support` keeps out nodes that lack an ability.
 //! 5. `create_topics` (with `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
-//!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each. `topic_rules` judges
-//!    the topics that would result.
+//!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each.
+//!    `topic_rules` checks the resulting topics against the operator's rules.
 //! 6. `actor`, with `activation`, `timers` and `batches`: runs the machine over a `proposer`, the quorum.
-//! 7. `client`: finds the active controller for each request, in this process or in another. `handle` reaches the one
-//!    in this process.
+//! 7. `client`: finds the active controller for each request, in this process or in another.
+//!    `handle` reaches the controller in this process.
 //!
 //! # The life of a change
 //!
@@ -66,7 +66,7 @@
 //! * `history/` describes decisions for `vltava events`.
 //! * `masks.rs` guards masked tags.
 //! * `mirrors.rs`: the phases of mirrored topics.
-//! * `undo/` records destructive acts, and lets deleted topics return.
+//! * `undo/` records destructive changes for `vltava undo`, and checks the restoring of topics.
 
 pub mod actor;
 pub mod client;

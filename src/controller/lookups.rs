@@ -34,7 +34,10 @@ impl Machine {
 
     /// An existing topic whose name collides with `name` in metrics, where `.` and `_` are the same.
     pub(crate) fn collides_with(&self, name: &str) -> Option<&str> {
-        self.unified.get(&names::unified(name)?)?.first().map(|existing| &**existing)
+        self.topics_by_metrics_name
+            .get(&names::metrics_name(name)?)?
+            .first()
+            .map(|existing| &**existing)
     }
 
     /// A random topic id that is not in use.
@@ -80,16 +83,18 @@ impl Machine {
     /// The brokers that may get new replicas: those with an uncordoned log directory. Stopped and stopping brokers
     /// count too, since they will return, but lead nothing until then.
     pub(crate) fn usable_brokers(&self) -> Vec<UsableBroker> {
-        let usable = |broker: &Arc<BrokerRegistration>| {
-            let is_leaving =
-                broker.in_controlled_shutdown || self.heartbeats.is_shutting_down(broker.id);
-            UsableBroker {
-                id: broker.id,
-                rack: broker.rack.clone(),
-                fenced: broker.fenced || is_leaving,
-            }
-        };
-        self.brokers().filter(|broker| has_uncordoned(broker)).map(usable).collect()
+        self.brokers()
+            .filter(|broker| has_uncordoned_dir(broker))
+            .map(|broker| {
+                let is_leaving =
+                    broker.in_controlled_shutdown || self.heartbeats.is_shutting_down(broker.id);
+                UsableBroker {
+                    id: broker.id,
+                    rack: broker.rack.clone(),
+                    fenced: broker.fenced || is_leaving,
+                }
+            })
+            .collect()
     }
 
     /// The log directory of a replica that its broker has not placed yet. It is known if the broker has only one.
@@ -115,7 +120,7 @@ impl Machine {
 }
 
 /// Whether the broker has a log directory that takes new replicas.
-pub(crate) fn has_uncordoned(broker: &BrokerRegistration) -> bool {
+pub(crate) fn has_uncordoned_dir(broker: &BrokerRegistration) -> bool {
     let Some(cordoned) = &broker.cordoned_log_dirs else { return true };
     broker.log_dirs.is_empty()
         || broker.log_dirs.iter().any(|directory| !cordoned.contains(directory))

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::best_copy::Answers;
+use crate::best_copy::LogReports;
 use crate::delegation_tokens::{TokenIds, TokenSettings};
 use crate::heartbeats::Heartbeats;
 use crate::index::Index;
@@ -103,7 +103,7 @@ pub struct Machine {
     /// The sessions of brokers. Soft state.
     pub(crate) heartbeats: Heartbeats,
     /// The log ends that brokers have reported. Soft state.
-    pub(crate) answers: Answers,
+    pub(crate) log_reports: LogReports,
     /// Random numbers for ids and placements. Soft state.
     pub(crate) random: Random,
     /// The offset of the next record, which is also the epoch of the next broker that registers.
@@ -114,7 +114,7 @@ pub struct Machine {
     /// transaction of a failed controller is aborted.
     transaction: Option<Image>,
     /// Topics by their normalized metrics name, for finding name collisions.
-    pub(crate) unified: BTreeMap<String, BTreeSet<Arc<str>>>,
+    pub(crate) topics_by_metrics_name: BTreeMap<String, BTreeSet<Arc<str>>>,
     /// The offset of each broker's registration.
     pub(crate) registrations: BTreeMap<NodeId, Offset>,
     /// Finds a delegation token by its secret.
@@ -130,13 +130,13 @@ impl Machine {
             heartbeats: Heartbeats::new(settings.session_timeout_ms),
             config: Config::clone(&settings.config),
             timers: Timers::default(),
-            answers: Answers::default(),
+            log_reports: LogReports::default(),
             transaction: None,
             settings,
             index: Index::default(),
             random: Random::new(seed),
             next_offset,
-            unified: BTreeMap::new(),
+            topics_by_metrics_name: BTreeMap::new(),
             registrations: BTreeMap::new(),
             token_ids: TokenIds::default(),
             wall_ahead_ms: 0,
@@ -151,17 +151,22 @@ impl Machine {
         self.delta.image()
     }
 
+    /// Builds all derived data from the image.
     fn index_image(&mut self) {
-        self.configure();
+        self.refresh_config();
         let image = self.image().clone();
         for topic in image.topics.iter() {
-            if let Some(unified) = names::unified(&topic.name) {
-                self.unified.entry(unified).or_default().insert(Arc::clone(&topic.name));
+            if let Some(metrics_name) = names::metrics_name(&topic.name) {
+                self.topics_by_metrics_name
+                    .entry(metrics_name)
+                    .or_default()
+                    .insert(Arc::clone(&topic.name));
             }
             for (id, partition) in topic.registrations() {
                 self.index.update(id, None, Some(partition));
             }
         }
+
         for id in image.delegation_tokens.keys() {
             self.token_ids.add(&self.settings.tokens, id);
         }
@@ -173,14 +178,14 @@ impl Machine {
     }
 
     /// Updates the configuration from the dynamic settings of brokers.
-    fn configure(&mut self) {
+    fn refresh_config(&mut self) {
         let configs = &self.image().configs;
-        let of = |resource: &str| {
+        let settings_for = |resource: &str| {
             configs.get(ResourceType::BROKER, resource).map(|map| ConfigMap::clone(map))
         };
         let overlay = Overlay {
-            default: of("").unwrap_or_default(),
-            broker: of(&self.settings.node_id.to_string()).unwrap_or_default(),
+            default: settings_for("").unwrap_or_default(),
+            broker: settings_for(&self.settings.node_id.to_string()).unwrap_or_default(),
         };
         if *self.config.overlay_given() != overlay {
             self.config = self.settings.config.with_overlay(overlay);
@@ -196,14 +201,15 @@ impl Machine {
             .collect();
         for (id, epoch) in serving {
             // This process has just started, so a broker registered earlier under its own node id must be dead.
-            let is_over = id == self.settings.node_id;
-            let until = if is_over { now } else { now + self.settings.first_heartbeat_max_ms };
+            let is_own_node = id == self.settings.node_id;
+            let until = if is_own_node { now } else { now + self.settings.first_heartbeat_max_ms };
             self.heartbeats.assume(id, epoch, now, until);
         }
         self.timers = Timers::starting(&self.settings, now);
     }
 
-    /// The first records of an active controller; `bootstrap` if the log is empty.
+    /// The first records of an active controller: `bootstrap` if the log is empty, the abort of an
+    /// open transaction, and whatever an earlier controller has left out.
     pub(crate) fn activation_records(
         &mut self,
         bootstrap: &[VersionedRecord],
@@ -216,14 +222,17 @@ impl Machine {
             self.transaction.is_some(),
         );
         let mut records = [first, copies::catch_up(committed)].concat();
-        // An earlier release may have made the link.
+        // A cluster with a mirror link needs its own range of producer ids. An earlier release may
+        // have created the link without one.
         if vltava_metadata::mirrors::is_linked(committed) {
-            records.extend(self.own_producer_ids());
+            records.extend(self.claim_producer_id_range());
         }
         records
     }
 
-    /// Decides on one request.
+    /// Decides on one request. Besides the request's own records, the decision has those that
+    /// update the duplicates of settings (`copies`), and those that store destructive changes for
+    /// `undo`.
     pub(crate) fn decide(
         &mut self,
         request: &ControllerRequest,
@@ -232,12 +241,13 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         let decision = self.decide_by_kind(request, context, now);
         let deletes_by_name = matches!(request, ControllerRequest::IncrementalAlterConfigs(_));
-        let acts = self.record_acts(request, &decision.records, context, now);
+        let undo_records = self.record_acts(request, &decision.records, context, now);
         let mut records = copies::with_copies(self.image(), decision.records, deletes_by_name);
-        records.extend(acts);
+        records.extend(undo_records);
         Decision { records, ..decision }
     }
 
+    /// Passes the request to the handler of its kind.
     fn decide_by_kind(
         &mut self,
         request: &ControllerRequest,
@@ -246,7 +256,7 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         use {ControllerReply as Reply, ControllerRequest as Request};
         let version = context.version;
-        let asker = configs::Asker::of(context);
+        let requester = configs::Requester::from_context(context);
         let permits = Permits::new(context.mutations.as_deref(), now);
         match request {
             Request::CreateTopics(request) => {
@@ -266,10 +276,11 @@ impl Machine {
                 scram::alter(self.image(), request).map(Reply::AlterUserScramCredentials)
             }
             Request::IncrementalAlterConfigs(request) => {
-                self.alter_settings(request, asker, permits).map(Reply::IncrementalAlterConfigs)
+                self.alter_settings(request, requester, permits).map(Reply::IncrementalAlterConfigs)
             }
             Request::AlterConfigs(request) => {
-                configs::alter(self.image(), &self.config, request, asker).map(Reply::AlterConfigs)
+                configs::alter(self.image(), &self.config, request, requester)
+                    .map(Reply::AlterConfigs)
             }
             Request::AlterPartitionReassignments(request) => {
                 self.alter_partition_reassignments(request).map(Reply::AlterPartitionReassignments)
@@ -310,30 +321,32 @@ impl Machine {
         }
     }
 
-    /// The records of one periodic task that is due by `now`. Call it until it returns none.
+    /// Runs one periodic task that is due by `now`, and returns its records. The caller applies
+    /// them, and calls again until it gets `None`.
     pub(crate) fn due(&mut self, now: Millis) -> Option<Vec<VersionedRecord>> {
         // Fence expired brokers before other tasks: a dead broker's partitions have no leader until it is fenced.
         if let Some(records) = self.fence_stale_broker(now) {
             return Some(records);
         }
+
         let settings = &self.settings;
         if self.timers.take_balance(settings, now) {
-            let (records, more) = self.balance_leaders();
-            if more {
+            let (records, has_more) = self.balance_leaders();
+            if has_more {
                 self.timers.balance_again(now);
             }
             return Some(records);
         }
         if self.timers.take_unclean(settings, now) {
-            let (records, more) = self.elect_unclean_leaders();
-            if more {
+            let (records, has_more) = self.elect_unclean_leaders();
+            if has_more {
                 self.timers.unclean_again(now);
             }
             return Some(records);
         }
         if self.timers.take_tokens(settings, now) {
-            let (records, more) = self.remove_expired_tokens(now);
-            if more {
+            let (records, has_more) = self.remove_expired_tokens(now);
+            if has_more {
                 self.timers.tokens_again(now);
             }
             return Some(records);
@@ -364,17 +377,22 @@ impl Machine {
         );
         self.next_offset = offset + 1;
         self.timers.wrote(&self.settings, now);
+
         // The partitions before the change, so that the index can drop their old entries.
-        let before: Vec<_> =
-            self.touched(record).into_iter().map(|id| (id, self.registration(id))).collect();
-        // Drop derived data before replaying the record: the replay removes the state that `forget` looks up.
-        self.forget(record);
+        let before: Vec<_> = self
+            .changed_partitions(record)
+            .into_iter()
+            .map(|id| (id, self.registration(id)))
+            .collect();
+        // Drop derived data first: the replay removes the state from which it is looked up.
+        self.forget_removed_topic(record);
         self.delta.replay(record)?;
         for (id, before) in before {
             let after = self.delta.image().topics.partition_by_id(id.topic_id, id.partition);
             self.index.update(id, before.as_ref(), after);
         }
-        self.note(offset, record);
+
+        self.update_derived_data(offset, record);
         Ok(())
     }
 
@@ -384,7 +402,7 @@ impl Machine {
     }
 
     /// The partitions that `record` changes, except for those that are deleted with their topic.
-    fn touched(&self, record: &MetadataRecord) -> Vec<TopicIdPartition> {
+    fn changed_partitions(&self, record: &MetadataRecord) -> Vec<TopicIdPartition> {
         let (topic_id, partition) = match record {
             MetadataRecord::Partition(record) => (record.topic_id, record.partition_id),
             MetadataRecord::PartitionChange(record) => (record.topic_id, record.partition_id),
@@ -398,28 +416,31 @@ impl Machine {
         self.partition(id).map(|(_, partition)| partition.clone())
     }
 
-    /// Drops the derived data of everything that `record` removes.
-    fn forget(&mut self, record: &MetadataRecord) {
+    /// If `record` deletes a topic, drops the derived data of that topic.
+    fn forget_removed_topic(&mut self, record: &MetadataRecord) {
         let MetadataRecord::RemoveTopic(record) = record else { return };
         let Some(topic) = self.topic_by_id(record.topic_id).map(Arc::clone) else { return };
         for (id, partition) in topic.registrations() {
             self.index.update(id, Some(partition), None);
         }
-        let Some(unified) = names::unified(&topic.name) else { return };
-        if let Some(same) = self.unified.get_mut(&unified) {
-            same.remove(&topic.name);
-            if same.is_empty() {
-                self.unified.remove(&unified);
+        let Some(metrics_name) = names::metrics_name(&topic.name) else { return };
+        if let Some(colliding) = self.topics_by_metrics_name.get_mut(&metrics_name) {
+            colliding.remove(&topic.name);
+            if colliding.is_empty() {
+                self.topics_by_metrics_name.remove(&metrics_name);
             }
         }
     }
 
     /// Updates the derived data after a record.
-    fn note(&mut self, offset: Offset, record: &MetadataRecord) {
+    fn update_derived_data(&mut self, offset: Offset, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic(topic) => {
-                if let Some(unified) = names::unified(&topic.name) {
-                    self.unified.entry(unified).or_default().insert(topic.name.as_str().into());
+                if let Some(metrics_name) = names::metrics_name(&topic.name) {
+                    self.topics_by_metrics_name
+                        .entry(metrics_name)
+                        .or_default()
+                        .insert(topic.name.as_str().into());
                 }
             }
             MetadataRecord::RegisterBroker(broker) => {
@@ -434,7 +455,7 @@ impl Machine {
             }
             MetadataRecord::UnregisterBroker(broker) => {
                 self.registrations.remove(&broker.broker_id);
-                self.answers.forget(broker.broker_id);
+                self.log_reports.forget(broker.broker_id);
                 self.heartbeats.remove(broker.broker_id);
             }
             MetadataRecord::DelegationToken(token) => {
@@ -445,7 +466,7 @@ impl Machine {
             }
             // Dynamic broker settings also apply to the controller itself.
             MetadataRecord::Config(config) if config.resource_type == ResourceType::BROKER.0 => {
-                self.configure()
+                self.refresh_config()
             }
             // The records of the transaction take effect here at once, and for other nodes at its end. An abort
             // restores this state.
@@ -461,7 +482,7 @@ impl Machine {
         let Some(before) = self.transaction.take() else { return };
         self.delta = Delta::new(&before);
         self.index = Index::default();
-        self.unified.clear();
+        self.topics_by_metrics_name.clear();
         self.registrations.clear();
         self.token_ids = TokenIds::default();
         self.heartbeats = Heartbeats::new(self.settings.session_timeout_ms);

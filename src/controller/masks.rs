@@ -1,4 +1,5 @@
-//! Guards the setting `masked.tags`: every node must apply it, and only a user with the right to a tag may lift it.
+//! Guards the setting `masked.tags`: every node must be able to apply it, and only a user who may
+//! read a tag's fields may remove the tag.
 
 use crate::topic_configs::topic_change;
 use vltava_config::Config;
@@ -13,11 +14,12 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::ResourceType as AclType;
 
-/// The schemas of a topic are searched once for each.
+/// The most tags with pseudonyms. The schemas of a topic are searched once for each of them.
 const PSEUDONYM_TAGS_MAX: usize = 8;
 
-/// Checks the records that change the settings of one resource. `visible_tags`: see
-/// [`crate::requests::RequestContext::visible_tags`].
+/// Checks the records that change the settings of one resource, and returns them unchanged. A
+/// change that uncovers a tag's fields, or gives them other pseudonyms, needs the permission to
+/// read that tag. `visible_tags`: see [`crate::requests::RequestContext::visible_tags`].
 pub(crate) fn check_change(
     image: &Image,
     config: &Config,
@@ -28,6 +30,7 @@ pub(crate) fn check_change(
         return Ok(records);
     };
     check_details(image, config, &after)?;
+
     let mut lifted = masks::lifted(&before, &after);
     if masks::changes_pseudonyms(&before, &after) {
         lifted.extend(listed(&after, PSEUDONYM_TAGS));
@@ -37,13 +40,15 @@ pub(crate) fn check_change(
         let why = format!("This change would uncover masked fields, and needs Read on {name}.");
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
     }
-    if tags_in(&after).any(|tag| tags_in(&before).all(|it| it != tag)) {
+
+    let adds_tag = tags_in(&after).any(|tag| tags_in(&before).all(|old_tag| old_tag != tag));
+    if adds_tag {
         check_new(image, config, topic, &after)?;
     }
     Ok(records)
 }
 
-/// Refuses new tags that are malformed, or would not hold.
+/// Refuses tags that are malformed, or that the cluster could not enforce on this topic.
 pub(crate) fn check_new(
     image: &Image,
     config: &Config,
@@ -54,13 +59,12 @@ pub(crate) fn check_new(
     if tags_in(settings).next().is_none() {
         return Ok(());
     }
-    let is_malformed = |tag: &&str| {
-        tag.chars().any(|it| it.is_whitespace() || it.is_control() || "/*[]\"'".contains(it))
-    };
+
     let is_cluster_open = config.allow_everyone_if_no_acl_found()
         && !config.has_opa()
         && !image.acls.by_id().values().any(|acl| acl.resource_type == AclType::Cluster.code());
-    let why = if let Some(tag) = tags_in(settings).find(is_malformed) {
+
+    let why = if let Some(tag) = tags_in(settings).find(|tag| is_malformed_tag(tag)) {
         format!("{tag:?} is no tag: a tag has no blank, slash, star, bracket or quote.")
     } else if topic.starts_with("__") || topic == config.schema_registry_topic() {
         "an internal topic cannot have it.".to_owned()
@@ -81,21 +85,33 @@ pub(crate) fn check_new(
     Err(ApiError::new(ErrorCode::InvalidConfig, format!("{MASKED_TAGS} cannot be set: {why}")))
 }
 
-fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result<(), ApiError> {
-    let outside = |inner, outer| {
-        listed(settings, inner).iter().any(|it| !listed(settings, outer).contains(it))
-    };
-    let is_part = |item: &str| match item.strip_suffix(".*").unwrap_or(item) {
+fn is_malformed_tag(tag: &str) -> bool {
+    tag.chars().any(|c| c.is_whitespace() || c.is_control() || "/*[]\"'".contains(c))
+}
+
+/// Whether `item` of the setting [`EXCEPT`] names a part of a record: `none`, `key`, `value`, or a
+/// path below `key`, `value` or `header`. A star is allowed only as `.*` at the end.
+fn is_record_part(item: &str) -> bool {
+    match item.strip_suffix(".*").unwrap_or(item) {
         "none" | "key" | "value" => true,
         "header" => item != "header",
         path => {
-            ["key.", "value.", "header."].iter().any(|it| path.starts_with(it))
+            ["key.", "value.", "header."].iter().any(|prefix| path.starts_with(prefix))
                 && !path.contains('*')
         }
+    }
+}
+
+/// Checks the settings that refine `masked.tags`: the tags with pseudonyms, the tag of the key, and
+/// the list of parts that readers get. They must agree with each other, and all nodes must know
+/// them.
+fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result<(), ApiError> {
+    let is_subset = |inner, outer| {
+        listed(settings, inner).iter().all(|tag| listed(settings, outer).contains(tag))
     };
-    let why = if outside(PSEUDONYM_TAGS, MASKED_TAGS) {
+    let why = if !is_subset(PSEUDONYM_TAGS, MASKED_TAGS) {
         format!("Each of {PSEUDONYM_TAGS} must be in {MASKED_TAGS} too.")
-    } else if outside(KEY_TAG, PSEUDONYM_TAGS) || listed(settings, KEY_TAG).len() > 1 {
+    } else if !is_subset(KEY_TAG, PSEUDONYM_TAGS) || listed(settings, KEY_TAG).len() > 1 {
         format!("{KEY_TAG} must be one of {PSEUDONYM_TAGS}.")
     } else if listed(settings, PSEUDONYM_TAGS).len() > PSEUDONYM_TAGS_MAX {
         format!("{PSEUDONYM_TAGS} may have {PSEUDONYM_TAGS_MAX} tags.")
@@ -105,7 +121,9 @@ fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result
         format!(
             "{EXCEPT} needs {MASKED_TAGS}: the permission for these tags says who gets everything."
         )
-    } else if let Some(item) = listed(settings, EXCEPT).into_iter().find(|item| !is_part(item)) {
+    } else if let Some(item) =
+        listed(settings, EXCEPT).into_iter().find(|item| !is_record_part(item))
+    {
         format!(
             "{EXCEPT} cannot have '{item}'. Write key, value.FIELD, value.FIELD.*, header.NAME, or none."
         )
@@ -120,7 +138,8 @@ fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result
     Err(ApiError::new(ErrorCode::InvalidConfig, why))
 }
 
-/// Refuses a secret for a new topic. Its creator's rights to tags are not known, and it could hash any guess.
+/// Refuses a secret for pseudonyms on a new topic. The creator's permissions for tags are not known
+/// here, and with the secret it could compute the pseudonym of any value that it guesses.
 pub(crate) fn check_secret(settings: &ConfigMap) -> Result<(), ApiError> {
     if listed(settings, SECRET).is_empty() {
         Ok(())

@@ -5,7 +5,7 @@ use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, PROTOCOL};
 use vltava_protocol::types::{Address, list_items};
 
 /// The settings that the client's side of TLS reads, after `ssl.`.
-const OF_TLS: [&str; 15] = [
+const TLS_SETTINGS: [&str; 15] = [
     "cipher.suites",
     "crl.location",
     "enabled.protocols",
@@ -23,7 +23,7 @@ const OF_TLS: [&str; 15] = [
     "truststore.type",
 ];
 /// The settings that a SASL login reads, after `sasl.`.
-const OF_LOGIN: [&str; 29] = [
+const SASL_SETTINGS: [&str; 29] = [
     "client.callback.handler.class",
     "jaas.config",
     "kerberos.min.time.before.relogin",
@@ -64,8 +64,8 @@ pub(super) fn check_effect(link: &Link, before: Option<&Link>) -> Result<(), Str
             continue;
         }
         let (is_known, is_used) = match key.split_once('.') {
-            Some(("ssl", rest)) => (OF_TLS.contains(&rest), protocol.has_tls()),
-            Some(("sasl", rest)) => (OF_LOGIN.contains(&rest), protocol.has_sasl()),
+            Some(("ssl", rest)) => (TLS_SETTINGS.contains(&rest), protocol.has_tls()),
+            Some(("sasl", rest)) => (SASL_SETTINGS.contains(&rest), protocol.has_sasl()),
             _ if key == BOOTSTRAP => {
                 check_prefixes(link, value)?;
                 continue;
@@ -87,10 +87,12 @@ fn check_prefixes(link: &Link, servers: &str) -> Result<(), String> {
     let named = list_items(servers)
         .filter_map(|item| SecurityProtocol::from_name(Address::parse(item).ok()?.protocol))
         .find(|named| *named != SecurityProtocol::Plaintext);
-    match named.filter(|_| link.get(PROTOCOL).is_none()) {
-        Some(named) => Err(format!("{named}:// in {BOOTSTRAP} has no effect: set {PROTOCOL}.")),
-        None => Ok(()),
+    if let Some(named) = named
+        && link.get(PROTOCOL).is_none()
+    {
+        return Err(format!("{named}:// in {BOOTSTRAP} has no effect: set {PROTOCOL}."));
     }
+    Ok(())
 }
 
 #[cfg(test)]

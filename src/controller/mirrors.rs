@@ -6,6 +6,9 @@
 //!                ╰──────────── resume ────────────────╯           ╰── stop at once
 //! ```
 //!
+//! These requests arrive as IncrementalAlterConfigs with resource types of our own. The "settings"
+//! of such a resource are its *entries*: an action, and that action's arguments.
+//!
 //! A partition's report counts only in the leader epoch that it names, and raises that epoch. So a write that the
 //! leader began before the report cannot reach the log after it. A repeated request has no further effect.
 
@@ -15,9 +18,9 @@ use std::sync::Arc;
 
 use crate::configs;
 use crate::machine::Machine;
-use crate::mirror_links::{decide_link, note_copies, note_secret};
+use crate::mirror_links::{decide_link, store_copy_origins, store_fingerprint};
 use crate::requests::{Decision, code_and_message};
-use crate::tenants::Room;
+use crate::tenants::TenantUsage;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
@@ -41,6 +44,7 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_quotas::Permits;
 use vltava_raft::events::VersionedRecord;
 
+/// The records of a decision, or the reason why it is refused.
 pub(super) type Decided = Result<Vec<VersionedRecord>, ApiError>;
 
 /// The most reports in one request.
@@ -58,19 +62,20 @@ pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
-pub(super) fn refused(text: String) -> ApiError {
+pub(super) fn policy_violation(text: String) -> ApiError {
     ApiError::new(ErrorCode::PolicyViolation, text)
 }
 
-pub(super) fn no_link(name: &str) -> ApiError {
+pub(super) fn link_not_found(name: &str) -> ApiError {
     ApiError::new(ErrorCode::ResourceNotFound, format!("There is no cluster mirror '{name}'."))
 }
 
-fn just_changed(topic: &str) -> ApiError {
+fn changed_meanwhile(topic: &str) -> ApiError {
     invalid(format!("Topic '{topic}' has just changed. Try again."))
 }
 
-pub(super) fn number<T: FromStr>(
+/// Parses the entry `name` of a request's resource.
+pub(super) fn parse_entry<T: FromStr>(
     resource: &AlterConfigsResource,
     name: &str,
 ) -> Result<T, ApiError> {
@@ -78,30 +83,56 @@ pub(super) fn number<T: FromStr>(
     value.ok_or_else(|| invalid(format!("The request lacks a valid '{name}'.")))
 }
 
-pub(super) fn set(name: String, value: Option<String>) -> VersionedRecord {
+/// The record that sets one of Vltava's own entries in the metadata, or removes it without a
+/// `value`.
+pub(super) fn entry_record(name: String, value: Option<String>) -> VersionedRecord {
     (MetadataRecord::Config(own_settings::record(name, value)), 0)
 }
 
-pub(super) fn set_mirror(id: TopicId, mirror: &Mirror) -> VersionedRecord {
-    set(mirrors::topic_key(id), Some(mirror.encode()))
+pub(super) fn mirror_record(id: TopicId, mirror: &Mirror) -> VersionedRecord {
+    entry_record(mirrors::topic_key(id), Some(mirror.encode()))
 }
 
-pub(super) fn set_stored(id: TopicId, partition: PartitionId, stored: &Stored) -> VersionedRecord {
-    let text = Some(stored.encode()).filter(|text| !text.is_empty());
-    set(mirrors::partition_key(id, partition), text)
+/// The record that stores a mirrored partition's state. An empty state is removed.
+pub(super) fn partition_state_record(
+    id: TopicId,
+    partition: PartitionId,
+    stored: &Stored,
+) -> VersionedRecord {
+    let text = stored.encode();
+    entry_record(
+        mirrors::partition_key(id, partition),
+        if text.is_empty() { None } else { Some(text) },
+    )
 }
 
-/// Applies `change` to each partition of `topic`, and returns the records of those that changed.
-fn change_all(
+/// Applies `change` to the stored state of each partition of `topic`, and returns the records for
+/// the states that have changed.
+fn change_partition_states(
     image: &Image,
     topic: &TopicImage,
     change: impl Fn(Stored) -> Stored,
 ) -> Vec<VersionedRecord> {
-    let changed = |(partition, before): (PartitionId, Stored)| {
+    let mut records = Vec::new();
+    for (partition, before) in mirrors::all_stored(image, topic) {
         let after = change(before.clone());
-        (after != before).then(|| set_stored(topic.id, partition, &after))
-    };
-    mirrors::all_stored(image, topic).into_iter().filter_map(changed).collect()
+        if after != before {
+            records.push(partition_state_record(topic.id, partition, &after));
+        }
+    }
+    records
+}
+
+/// The records that remove the offsets at which the start of the mirror has truncated the
+/// partitions.
+fn forget_cuts(image: &Image, topic: &TopicImage) -> Vec<VersionedRecord> {
+    let mut records = Vec::new();
+    for (partition, _) in topic.partitions.iter() {
+        if mirrors::cut(image, topic.id, partition).is_some() {
+            records.push(entry_record(mirrors::cut_key(topic.id, partition), None));
+        }
+    }
+    records
 }
 
 fn is_on(value: Option<&str>) -> bool {
@@ -116,7 +147,7 @@ fn settings_in(resource: &AlterConfigsResource) -> impl Iterator<Item = Alterabl
     })
 }
 
-fn excluded(topic: &str, key: &str) -> ApiError {
+fn excluded_setting_error(topic: &str, key: &str) -> ApiError {
     let text = format!("Topic '{topic}' cannot be mirrored into and have {key}=true.");
     ApiError::new(ErrorCode::InvalidConfig, text)
 }
@@ -125,7 +156,8 @@ fn excluded(topic: &str, key: &str) -> ApiError {
 pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
     for (record, _) in &records {
         // Refuse mirror keys as settings: one could change a link's owner, whose permissions the sync uses.
-        if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(setting::MIRROR)) {
+        if matches!(record, MetadataRecord::Config(config) if config.name.starts_with(setting::MIRROR))
+        {
             return Err(invalid("The state of cluster mirrors cannot be changed as a setting."));
         }
         if let MetadataRecord::Config(config) = record
@@ -134,7 +166,7 @@ pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> De
             && is_on(config.value.as_deref())
             && mirrors::is_mirrored(image, &config.resource_name)
         {
-            return Err(excluded(&config.resource_name, &config.name));
+            return Err(excluded_setting_error(&config.resource_name, &config.name));
         }
     }
     Ok(records)
@@ -142,33 +174,40 @@ pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> De
 
 /// Refuses to add partitions to a mirrored topic: its source determines the count.
 pub(super) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
-    match mirrors::is_mirrored(image, topic) {
-        true => Err(refused(format!("Topic '{topic}' is mirrored: add partitions at its source."))),
-        false if switches::is_fenced(image, topic) => {
-            Err(refused(format!("Topic '{topic}' is fenced.")))
-        }
-        false => Ok(()),
+    if mirrors::is_mirrored(image, topic) {
+        return Err(policy_violation(format!(
+            "Topic '{topic}' is mirrored: add partitions at its source."
+        )));
     }
+    if switches::is_fenced(image, topic) {
+        return Err(policy_violation(format!("Topic '{topic}' is fenced.")));
+    }
+    Ok(())
 }
 
-/// Pauses, resumes, stops or recovers a topic.
+/// Pauses, resumes, stops or recovers the mirroring of a topic, as `action` says. See the diagram
+/// in this file's header.
 fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) -> Decided {
     use Phase::{Draining, Mirroring, Paused, Sealing, Stopped};
     let name = resource.resource_name.as_str();
     let topic = image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let before = mirrors::mirror_of(image, topic.id)
         .ok_or_else(|| invalid(format!("Topic '{name}' is not mirrored.")))?;
+
     let mut after = before.clone();
     let mut records = Vec::new();
     let switch = switches::arriving(image, &before.link);
     match (action, before.phase) {
         ("pause" | "stop", Mirroring) if switch.is_some() => {
-            return Err(refused("A switch is under way: finish it, or take it back.".to_owned()));
+            return Err(policy_violation(
+                "A switch is under way: finish it, or take it back.".to_owned(),
+            ));
         }
         ("pause", Mirroring | Paused) => after.phase = Paused,
         ("resume", Mirroring | Paused | Draining) => {
             after.phase = Mirroring;
-            records = change_all(image, topic, |stored| Stored { stop: None, ..stored });
+            records =
+                change_partition_states(image, topic, |stored| Stored { stop: None, ..stored });
         }
         ("stop", Mirroring | Paused | Draining) => after.phase = Draining,
         ("stop-now", Mirroring | Paused | Draining) => {
@@ -176,13 +215,15 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
             // A topic with another name does not take the place of its source.
             let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
             after.handover = fences.then_some(Handover::FenceDue);
-            records.extend(switch.map(crate::switches::give_up));
+            if let Some((peer, switch)) = switch {
+                records.push(crate::switches::abandon_switch(peer, switch));
+            }
         }
         ("stop" | "stop-now", Sealing | Stopped) => {}
         ("recover", Mirroring | Paused | Draining) => {
             let truncate = is_on(entry_of(resource, TRUNCATE));
             after.may_cut |= truncate;
-            records = change_all(image, topic, |stored| stored.recovered(truncate));
+            records = change_partition_states(image, topic, |stored| stored.recovered(truncate));
         }
         ("pause" | "resume" | "recover", phase) => {
             let phase = phase.name();
@@ -190,68 +231,76 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         }
         _ => return Err(invalid("Unknown action for a mirrored topic.")),
     }
-    records.extend((after != before).then(|| set_mirror(topic.id, &after)));
+
+    if after != before {
+        records.push(mirror_record(topic.id, &after));
+    }
     Ok(records)
 }
 
 /// The record that gives a partition its next leader epoch, or `epoch_min` if that is higher.
 pub(super) fn raise_epoch(
     image: &Image,
-    (id, partition): (TopicId, PartitionId),
-    known: &PartitionRegistration,
+    id: TopicId,
+    partition: PartitionId,
+    current: &PartitionRegistration,
     epoch_min: LeaderEpoch,
 ) -> Result<VersionedRecord, ApiError> {
     if epoch_min > EPOCH_MAX {
         return Err(invalid("The leader epoch is too high."));
     }
     // A PartitionChangeRecord can raise the epoch only by one. A PartitionRecord can set any epoch.
-    let mut raised = known.clone();
-    raised.leader_epoch = known.leader_epoch.saturating_add(1).max(epoch_min);
-    raised.partition_epoch = known.partition_epoch.wrapping_add(1);
+    let mut raised = current.clone();
+    raised.leader_epoch = current.leader_epoch.saturating_add(1).max(epoch_min);
+    raised.partition_epoch = current.partition_epoch.wrapping_add(1);
     let version = image.features.metadata_version();
     let elr = image.features.level(ELR_VERSION) >= 1;
     let record = records::partition_record(&raised, id, partition, version, elr);
     Ok((MetadataRecord::Partition(record), version.partition_record_version()))
 }
 
-/// Stores the state that a partition's leader reports, and raises the leader epoch.
+/// Stores the mirror state that a partition's leader reports, and raises the leader epoch. The
+/// report must name the current leader epoch, and fit the phase of the topic's `mirror`.
 fn decide_partition(
     image: &Image,
-    (id, partition): (TopicId, PartitionId),
+    id: TopicId,
+    partition: PartitionId,
     mirror: Mirror,
     resource: &AlterConfigsResource,
 ) -> Decided {
     let phase = mirror.phase;
-    let known =
+    let current =
         image.topics.partition_by_id(id, partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    if known.leader_epoch != number::<LeaderEpoch>(resource, "leader.epoch")? {
+    if current.leader_epoch != parse_entry::<LeaderEpoch>(resource, "leader.epoch")? {
         return Err(ErrorCode::FencedLeaderEpoch.into());
     }
+
     let stored = Stored::decode(entry_of(resource, "state").unwrap_or_default());
-    let fits = match &stored.stop {
+    let fits_phase = match &stored.stop {
         Some(stop) => phase == Phase::Sealing || (phase == Phase::Draining && !stop.is_sealed),
         None => phase != Phase::Stopped,
     };
-    if !fits {
+    if !fits_phase {
         return Err(invalid("The mirror report does not match the topic's current state."));
     }
-    let raised = raise_epoch(image, (id, partition), known, number(resource, "epoch.min")?)?;
-    let mut records = vec![set_stored(id, partition, &stored), raised];
+
+    let raised = raise_epoch(image, id, partition, current, parse_entry(resource, "epoch.min")?)?;
+    let mut records = vec![partition_state_record(id, partition, &stored), raised];
     // If the end offset has changed, the stop is not graceful. After an unclean election or a power failure, the leader
     // may lack records that the source has confirmed. If it has more, a producer is still writing to the source.
     let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
     if mirror.is_in_order && end(&stored) != end(&mirrors::stored(image, id, partition)) {
-        records.push(set_mirror(id, &Mirror { is_in_order: false, ..mirror }));
+        records.push(mirror_record(id, &Mirror { is_in_order: false, ..mirror }));
     }
     Ok(records)
 }
 
 impl Machine {
-    /// Decides on IncrementalAlterConfigs, which carries the changes of mirrors too.
+    /// Decides on IncrementalAlterConfigs, which also carries the changes of mirrors and tables.
     pub(super) fn alter_settings(
         &mut self,
         request: &IncrementalAlterConfigsRequest,
-        asker: configs::Asker<'_>,
+        requester: configs::Requester<'_>,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
         if let [resource @ AlterConfigsResource { resource_type: TABLE_RESOURCE, .. }] =
@@ -259,41 +308,49 @@ impl Machine {
         {
             return crate::tables::swap(self.image(), resource, request.validate_only);
         }
-        if request.resources.iter().any(|one| is_of_mirrors(one.resource_type)) {
+        if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
             self.alter_mirrors(request, permits)
         } else {
-            configs::incremental_alter(self.image(), &self.config, request, asker)
+            configs::incremental_alter(self.image(), &self.config, request, requester)
         }
     }
 
+    /// Decides on a request with mirror resources. Each resource has its own result.
     fn alter_mirrors(
         &mut self,
         request: &IncrementalAlterConfigsRequest,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
-        // All resources are decided on the same state, so none may depend on another.
-        let all = &request.resources;
-        let are = |kind: i8, max: usize| {
-            all.len() <= max && all.iter().all(|one| one.resource_type == kind)
+        // All resources are decided on the same state, so none may depend on another. Only reports,
+        // and changes of different topics, may therefore share a request.
+        let resources = &request.resources;
+        let are_all = |kind: i8, max: usize| {
+            resources.len() <= max
+                && resources.iter().all(|resource| resource.resource_type == kind)
         };
-        let are_reports = are(REPORT, REPORTS_MAX);
-        let are_topics = are(TOPIC, TOPICS_MAX);
+        let are_reports = are_all(REPORT, REPORTS_MAX);
+        let are_topics = are_all(TOPIC, TOPICS_MAX);
+
         let mut records = Vec::new();
         let mut responses = Vec::new();
         let mut seen = BTreeSet::new();
-        let mut room = Room::of(self.image());
-        for resource in all {
-            let fits = all.len() == 1 || are_reports || (are_topics && records.len() < RECORDS_MAX);
+        let mut tenant_usage = TenantUsage::new(self.image());
+        for resource in resources {
+            let may_share_request =
+                resources.len() == 1 || are_reports || (are_topics && records.len() < RECORDS_MAX);
             // Two new topics whose names differ only in `.` and `_` would collide.
             let is_first = seen.insert(resource.resource_name.replace('.', "_"))
                 && entry_of(resource, "new.id").is_none_or(|id| seen.insert(format!("id {id}")));
-            let decided = match fits && is_first {
-                true if entry_of(resource, ACTION) == Some("start") => self
-                    .decide_mirror(resource, permits)
-                    .and_then(|new| room.admit(self.image(), &resource.resource_name, new)),
-                true => self.decide_mirror(resource, permits),
-                false => Err(invalid(SEND_ALONE)),
+            let decided = if !may_share_request || !is_first {
+                Err(invalid(SEND_ALONE))
+            } else if entry_of(resource, ACTION) == Some("start") {
+                // Starting a mirror may create a topic, which counts towards its tenant's limit.
+                self.decide_mirror(resource, permits)
+                    .and_then(|new| tenant_usage.admit(self.image(), &resource.resource_name, new))
+            } else {
+                self.decide_mirror(resource, permits)
             };
+
             let (error_code, error_message) =
                 code_and_message(&decided.map(|new| records.extend(new)));
             responses.push(AlterConfigsResourceResponse {
@@ -304,6 +361,7 @@ impl Machine {
                 ..Default::default()
             });
         }
+
         if request.validate_only {
             records.clear();
         }
@@ -311,17 +369,18 @@ impl Machine {
         Decision::atomic(records, response)
     }
 
+    /// Passes a mirror resource to the handler of its type and action.
     fn decide_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
         let action = entry_of(resource, ACTION).unwrap_or_default();
         match resource.resource_type {
             LINK => {
                 let mut records = decide_link(self.image(), &self.config, resource, action)?;
-                records.extend(self.own_producer_ids());
+                records.extend(self.claim_producer_id_range());
                 Ok(records)
             }
-            REPORT if action == "copies" => note_copies(self.image(), resource),
-            REPORT if action == "secret" => note_secret(self.image(), resource),
-            SWITCH if action == "unfence" => Ok(self.stand_alone()),
+            REPORT if action == "copies" => store_copy_origins(self.image(), resource),
+            REPORT if action == "secret" => store_fingerprint(self.image(), resource),
+            SWITCH if action == "unfence" => Ok(self.unfence_cluster()),
             SWITCH if action == "coordinators" => self.raise_coordinators(resource),
             SWITCH => self.decide_switch(resource),
             TOPIC if matches!(action, "fence" | "open") => self.decide_writes(resource, action),
@@ -332,7 +391,11 @@ impl Machine {
         }
     }
 
-    /// Starts mirroring a topic. The broker has queried the source, and added the plan to the request.
+    /// Starts mirroring into a topic, and creates the topic if it does not exist.
+    ///
+    /// The broker has queried the source, and added the resulting *plan* to the request. A plan
+    /// that was made for another state of the link or the topic is refused, so that the client
+    /// tries again.
     fn start_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
         let name = resource.resource_name.as_str();
         let plan = entry_of(resource, "plan")
@@ -341,10 +404,12 @@ impl Machine {
         let may_cut = is_on(entry_of(resource, TRUNCATE));
         let mirror =
             Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, handover: None, ..plan };
-        let link =
-            mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
+
+        let link = mirrors::link(self.image(), &mirror.link)
+            .ok_or_else(|| link_not_found(&mirror.link))?;
+        // A link with a prefix renames its topics, and the plan must agree with that.
         if link.prefix().is_some() != mirror.source_name.is_some() {
-            return Err(just_changed(name));
+            return Err(changed_meanwhile(name));
         }
         if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
             return Err(invalid("The source's cluster id is too long."));
@@ -353,54 +418,66 @@ impl Machine {
         if name.starts_with("__") {
             return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
         }
+
         let planned_for = entry_of(resource, "topic.id").and_then(|id| id.parse::<TopicId>().ok());
         let Some(topic) = self.topic(name).map(Arc::clone) else {
             // Refuse a request planned for a topic that was deleted since: it lacks the source's settings.
             return if planned_for.is_some_and(|id| !id.is_zero()) {
-                Err(just_changed(name))
+                Err(changed_meanwhile(name))
             } else {
                 self.create_mirrored(resource, &mirror, permits)
             };
         };
+
         let image = self.image();
         if is_unreadable(image, &mirrors::topic_key(topic.id)) {
-            return Err(refused(format!("Topic '{name}' has a mirror of a later release.")));
+            return Err(policy_violation(format!(
+                "Topic '{name}' has a mirror of a later release."
+            )));
         }
-        let known = mirrors::mirror_of(image, topic.id);
-        match &known {
-            Some(known) if known.phase == Phase::Mirroring && known.link == mirror.link => {
-                let is_same = known.source_cluster == mirror.source_cluster
-                    && (known.source_topic.is_zero() || known.source_topic == mirror.source_topic);
+        let existing = mirrors::mirror_of(image, topic.id);
+        match &existing {
+            // A repeated request succeeds without records.
+            Some(existing)
+                if existing.phase == Phase::Mirroring && existing.link == mirror.link =>
+            {
+                let is_same = existing.source_cluster == mirror.source_cluster
+                    && (existing.source_topic.is_zero()
+                        || existing.source_topic == mirror.source_topic);
                 let text =
                     "is mirrored from another topic of that name: first stop it with --stop --now";
                 return if is_same {
                     Ok(Vec::new())
                 } else {
-                    Err(refused(format!("Topic '{name}' {text}.")))
+                    Err(policy_violation(format!("Topic '{name}' {text}.")))
                 };
             }
-            Some(known) if known.phase != Phase::Stopped => {
-                let link = &known.link;
-                let phase = known.phase.name();
-                return Err(refused(format!(
+            Some(existing) if existing.phase != Phase::Stopped => {
+                let link = &existing.link;
+                let phase = existing.phase.name();
+                return Err(policy_violation(format!(
                     "Topic '{name}' already belongs to the cluster mirror '{link}': it is {phase}."
                 )));
             }
             _ => {}
         }
-        let is_outdated = known.is_some_and(|known| known.generation >= mirror.generation);
+
+        let is_outdated = existing.is_some_and(|existing| existing.generation >= mirror.generation);
         if is_outdated || planned_for != Some(topic.id) {
-            return Err(just_changed(name));
+            return Err(changed_meanwhile(name));
         }
-        let is_set = |key: &&str| is_on(image.configs.value(ResourceType::TOPIC, name, key));
-        if let Some(key) = EXCLUDED.into_iter().find(is_set) {
-            return Err(excluded(name, key));
+        let excluded_key = EXCLUDED
+            .into_iter()
+            .find(|key| is_on(image.configs.value(ResourceType::TOPIC, name, key)));
+        if let Some(key) = excluded_key {
+            return Err(excluded_setting_error(name, key));
         }
-        self.planned_start(resource, &topic, &mirror)
+        self.mirror_existing_topic(resource, &topic, &mirror)
     }
 
-    /// The records that make a mirror of an existing topic.
-    fn planned_start(
+    /// The records that make a mirror of an existing topic. The plan has an entry for each
+    /// partition, in order, with the offset up to which the partition keeps its own records.
+    fn mirror_existing_topic(
         &self,
         resource: &AlterConfigsResource,
         topic: &TopicImage,
@@ -408,17 +485,18 @@ impl Machine {
     ) -> Decided {
         let mut planned = resource.configs.iter().filter(|config| config.name == "partition");
         let mut records = self.planned_settings(resource)?;
-        records.push(set_mirror(topic.id, mirror));
-        records.extend(crate::switches::follow(self.image(), topic.id, resource)?);
+        records.push(mirror_record(topic.id, mirror));
+        records.extend(crate::switches::unfence_for_mirror(self.image(), topic.id, resource)?);
+
         for (partition, _) in topic.partitions.iter() {
             let text = planned.next().and_then(|config| config.value.as_deref());
             let stored = Stored::decode(text.unwrap_or_default()).planned();
             if stored.keep.is_none() {
-                return Err(just_changed(&topic.name));
+                return Err(changed_meanwhile(&topic.name));
             }
-            records.push(set_stored(topic.id, partition, &stored));
+            records.push(partition_state_record(topic.id, partition, &stored));
             let cut = stored.keep.map(|keep| keep.offset.to_string());
-            records.push(set(mirrors::cut_key(topic.id, partition), cut));
+            records.push(entry_record(mirrors::cut_key(topic.id, partition), cut));
         }
         Ok(records)
     }
@@ -434,23 +512,25 @@ impl Machine {
         if resource.configs.is_empty() {
             return Ok(Vec::new());
         }
+
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
         let decision = configs::incremental_alter(
             self.image(),
             &self.config,
             &request,
-            configs::Asker::default(),
+            configs::Requester::default(),
         );
-        match decision.reply.responses.into_iter().find(|one| one.error_code != 0) {
-            Some(one) => {
-                Err(ApiError { code: ErrorCode::InvalidConfig, message: one.error_message })
+        match decision.reply.responses.into_iter().find(|response| response.error_code != 0) {
+            Some(response) => {
+                Err(ApiError { code: ErrorCode::InvalidConfig, message: response.error_message })
             }
             None => Ok(decision.records),
         }
     }
 
-    /// Creates the topic together with its state, so that it never accepts a write.
+    /// Creates the topic together with its mirror state, so that it never accepts a write of a
+    /// client.
     fn create_mirrored(
         &mut self,
         resource: &AlterConfigsResource,
@@ -462,25 +542,40 @@ impl Machine {
         });
         let topic = CreatableTopic {
             name: resource.resource_name.clone(),
-            num_partitions: number(resource, "partitions")?,
-            replication_factor: number(resource, "replication.factor")?,
+            num_partitions: parse_entry(resource, "partitions")?,
+            replication_factor: parse_entry(resource, "replication.factor")?,
             configs: configs.collect(),
             ..Default::default()
         };
-        // Some clients end when a topic changes its id. But a broker that was away may have an old log with that id.
+
+        // Use the id that the plan asks for, because some clients fail when a topic changes its id.
+        // But never reuse an id: a broker that was away may still have an old log with it.
         let image = self.image();
-        let id = number::<TopicId>(resource, "new.id").ok().filter(|id| {
+        let id = parse_entry::<TopicId>(resource, "new.id").ok().filter(|id| {
             ![TopicId::ZERO, TopicId::ONE].contains(id)
                 && image.topics.by_id(*id).is_none()
                 && !image.removals.has(*id)
                 && !image.configs.copies().contains_key(&mirrors::retired_key(*id))
                 && support::SWITCH.node_without(image, &self.config).is_none()
         });
+
         let (id, mut records) = self.create_with_id(&topic, id, permits)?;
-        records.push(set_mirror(id, mirror));
+        records.push(mirror_record(id, mirror));
         Ok(records)
     }
 
+    /// Handles a broker's report about a mirrored topic. The resource's name is the topic's id, or
+    /// `ID:PARTITION` for the state of one partition.
+    ///
+    /// | action | what the broker reports or asks for |
+    /// |---|---|
+    /// | `confirm` | is its view of the mirror's state current? |
+    /// | `grow` | the source topic has more partitions |
+    /// | `rewound` | the groups' offsets are moved back to where the logs were cut |
+    /// | `reopen` | the partitions must forget where they were to stop |
+    /// | `seal` | the source has confirmed the end offsets of all partitions |
+    /// | `finish` | all partitions are sealed |
+    /// | `fenced`, `unfenced` | whether the source topic was fenced after a stop |
     fn decide_report(
         &mut self,
         resource: &AlterConfigsResource,
@@ -495,64 +590,69 @@ impl Machine {
             .and_then(|id| self.topic_by_id(id))
             .map(Arc::clone)
             .ok_or(ErrorCode::UnknownTopicId)?;
+
         let image = self.image();
         let mirror = mirrors::mirror_of(image, topic.id).ok_or(ErrorCode::UnknownTopicId)?;
         if let Ok(partition) = partition.parse() {
-            return decide_partition(image, (topic.id, partition), mirror, resource);
+            return decide_partition(image, topic.id, partition, mirror, resource);
         }
+
         if action == "confirm" {
             // Before writing, the mirror's sync has the topic's mirror state confirmed: its metadata may be stale.
-            let known = entry_of(resource, "state").and_then(Mirror::decode);
-            return if known == Some(mirror) {
+            let believed = entry_of(resource, "state").and_then(Mirror::decode);
+            return if believed == Some(mirror) {
                 Ok(Vec::new())
             } else {
-                Err(just_changed(&topic.name))
+                Err(changed_meanwhile(&topic.name))
             };
         }
+
         let stored = mirrors::all_stored(image, &topic);
+        // `Some` only if every partition has reported where it stops.
         let stops: Option<Vec<_>> = stored.into_iter().map(|(_, stored)| stored.stop).collect();
         match (action, mirror.phase, stops) {
             ("grow", Phase::Mirroring | Phase::Draining, _) => {
                 let name = topic.name.to_string();
-                let count = number(resource, "partitions")?;
-                let more =
+                let count = parse_entry(resource, "partitions")?;
+                let grown =
                     CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
                 if count <= 100_000 {
-                    self.grow(&more, permits)
+                    self.grow(&grown, permits)
                 } else {
                     Err(invalid("The source has too many partitions."))
                 }
             }
-            ("rewound", ..) if number::<i64>(resource, "generation")? == mirror.generation => {
-                let numbers = topic.partitions.iter().map(|(partition, _)| partition);
-                let cut = numbers.filter(|it| mirrors::cut(image, topic.id, *it).is_some());
-                Ok(cut.map(|it| set(mirrors::cut_key(topic.id, it), None)).collect())
+            ("rewound", ..) if parse_entry::<i64>(resource, "generation")? == mirror.generation => {
+                Ok(forget_cuts(image, &topic))
             }
             ("reopen", Phase::Draining, _) => {
-                Ok(change_all(image, &topic, |stored| Stored { stop: None, ..stored }))
+                Ok(change_partition_states(image, &topic, |stored| Stored { stop: None, ..stored }))
             }
             ("seal", Phase::Draining, Some(stops)) => {
                 // The stored end offsets must be those that the source confirmed, not those of a later stop request.
                 let sum = stops.iter().fold(0, |sum: i64, stop| sum.wrapping_add(stop.at.offset));
-                if sum != number::<i64>(resource, "ends")? {
+                if sum != parse_entry::<i64>(resource, "ends")? {
                     return Err(invalid(
                         "The partitions' end offsets have changed since the source confirmed them.",
                     ));
                 }
                 let sealing = Mirror { phase: Phase::Sealing, is_in_order: true, ..mirror };
-                Ok(vec![set_mirror(topic.id, &sealing)])
+                Ok(vec![mirror_record(topic.id, &sealing)])
             }
             ("finish", Phase::Sealing, Some(stops)) if stops.iter().all(|stop| stop.is_sealed) => {
                 let mut records =
-                    Vec::from_iter(crate::switches::keep_clients(image, &mirror.link));
-                records.push(set_mirror(topic.id, &Mirror { phase: Phase::Stopped, ..mirror }));
+                    Vec::from_iter(crate::switches::end_redirection(image, &mirror.link));
+                records.push(mirror_record(topic.id, &Mirror { phase: Phase::Stopped, ..mirror }));
                 Ok(records)
             }
             ("fenced" | "unfenced", Phase::Stopped, _)
                 if mirror.handover == Some(Handover::FenceDue)
-                    && number::<i64>(resource, "generation")? == mirror.generation =>
+                    && parse_entry::<i64>(resource, "generation")? == mirror.generation =>
             {
-                Ok(vec![set_mirror(topic.id, &Mirror { handover: Handover::of(action), ..mirror })])
+                Ok(vec![mirror_record(
+                    topic.id,
+                    &Mirror { handover: Handover::of(action), ..mirror },
+                )])
             }
             _ => Err(invalid("The mirror report does not match the topic's current state.")),
         }

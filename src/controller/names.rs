@@ -32,8 +32,9 @@ fn reason_invalid(name: &str) -> Option<String> {
     None
 }
 
-/// The name of `topic` in metrics; none if it cannot collide with another.
-pub(crate) fn unified(topic: &str) -> Option<String> {
+/// The name of `topic` in metrics. `None` if it has no `.` or `_`, and so cannot collide with
+/// another.
+pub(crate) fn metrics_name(topic: &str) -> Option<String> {
     topic.contains(['.', '_']).then(|| topic.replace('.', "_"))
 }
 
@@ -60,7 +61,7 @@ mod tests {
 
     #[test]
     fn dots_and_underscores_collide() {
-        assert_eq!(unified("a.b_c").as_deref(), Some("a_b_c"));
-        assert_eq!(unified("a-b"), None);
+        assert_eq!(metrics_name("a.b_c").as_deref(), Some("a_b_c"));
+        assert_eq!(metrics_name("a-b"), None);
     }
 }

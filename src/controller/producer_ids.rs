@@ -15,26 +15,30 @@ use vltava_raft::events::VersionedRecord;
 
 /// The number of ids in a block.
 const BLOCK_SIZE: i32 = 1_000;
-/// Linked clusters begin at a multiple of the first number, as recoveries do. They stay below the second one, up to
-/// which JSON has exact numbers.
-const LINKED: (i64, i64) = (1_000_000_000, 1 << 53);
+/// The range of a cluster with mirror links begins at a multiple of this number, as after a
+/// recovery.
+const LINKED_RANGE_SIZE: i64 = 1_000_000_000;
+/// Those ranges stay below this id, up to which JSON has exact numbers.
+const LINKED_IDS_END: i64 = 1 << 53;
 
 impl Machine {
-    /// The record that gives a linked cluster a range of its own; none if it has one.
-    pub(crate) fn own_producer_ids(&mut self) -> Option<VersionedRecord> {
-        (self.image().next_producer_id < LINKED_PRODUCER_IDS).then(|| {
-            let first = LINKED_PRODUCER_IDS / LINKED.0 + 1;
-            let end = LINKED.1 / LINKED.0;
-            let next_producer_id =
-                (first + self.random.below((end - first) as usize) as i64) * LINKED.0;
-            let record = ProducerIdsRecord {
-                broker_id: -1,
-                broker_epoch: -1,
-                next_producer_id,
-                ..Default::default()
-            };
-            (MetadataRecord::ProducerIds(record), 0)
-        })
+    /// The record that moves the producer ids of a cluster with mirror links to a random range,
+    /// apart from the ids in mirrored records. `None` if the cluster already has such a range.
+    pub(crate) fn claim_producer_id_range(&mut self) -> Option<VersionedRecord> {
+        if self.image().next_producer_id >= LINKED_PRODUCER_IDS {
+            return None;
+        }
+
+        let first_range = LINKED_PRODUCER_IDS / LINKED_RANGE_SIZE + 1;
+        let end_range = LINKED_IDS_END / LINKED_RANGE_SIZE;
+        let range = first_range + self.random.below((end_range - first_range) as usize) as i64;
+        let record = ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id: range * LINKED_RANGE_SIZE,
+            ..Default::default()
+        };
+        Some((MetadataRecord::ProducerIds(record), 0))
     }
 
     /// Allocates the next block to the broker that asks.
@@ -53,6 +57,7 @@ impl Machine {
         if let Err(error) = self.check_broker_epoch(broker_id, broker_epoch) {
             return refuse(error.code);
         }
+
         // If the response is lost or the broker dies, the block is not allocated again.
         let start = self.image().next_producer_id;
         let Some(next_producer_id) = start.checked_add(i64::from(BLOCK_SIZE)) else {
@@ -66,6 +71,6 @@ impl Machine {
             producer_id_len: BLOCK_SIZE,
             ..Default::default()
         };
-        Decision::of(vec![(MetadataRecord::ProducerIds(record), 0)], response)
+        Decision::non_atomic(vec![(MetadataRecord::ProducerIds(record), 0)], response)
     }
 }

@@ -30,19 +30,20 @@ pub(crate) fn alter(
     let mut records = Vec::new();
     let mut results: BTreeMap<QuotaEntity, Result<(), ApiError>> = BTreeMap::new();
     for entry in &request.entries {
-        let entity = entity_of(&entry.entity);
+        let entity = parse_entity(&entry.entity);
         let verdict = if results.contains_key(&entity) {
-            Err(invalid(format!("Ignoring duplicate entity {}", shown(&entity))))
+            Err(invalid(format!("Ignoring duplicate entity {}", format_entity(&entity))))
         } else {
-            changes(entry, &entity).and_then(|ops| decide(image, &entity, &ops))
+            changes(entry, &entity).and_then(|ops| quota_records(image, &entity, &ops))
         };
         let result = verdict.map(|new| records.extend(new));
         results.insert(entity, result);
     }
+
     if request.validate_only {
         records.clear();
     }
-    let entries = results.into_iter().map(|(entity, result)| answer(entity, &result));
+    let entries = results.into_iter().map(|(entity, result)| entry_response(entity, &result));
     let response = AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() };
     Decision::atomic(records, response)
 }
@@ -51,18 +52,18 @@ fn invalid(why: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, why)
 }
 
-fn entity_of(parts: &[EntityData]) -> QuotaEntity {
+fn parse_entity(parts: &[EntityData]) -> QuotaEntity {
     parts.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect_map()
 }
 
 /// Formats a quota entity as in Kafka's error messages.
-fn shown(entity: &QuotaEntity) -> String {
+fn format_entity(entity: &QuotaEntity) -> String {
     let parts =
         entity.iter().map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("null")));
     format!("ClientQuotaEntity(entries={{{}}})", parts.collect::<Vec<_>>().join(", "))
 }
 
-/// New values by key; none removes the quota.
+/// The new value of each quota in `entry`, by key; `None` removes the quota.
 fn changes<'a>(
     entry: &'a EntryData,
     entity: &QuotaEntity,
@@ -72,36 +73,37 @@ fn changes<'a>(
     for op in &entry.ops {
         if !keys.insert(op.key.as_str()) {
             // Kafka validates the entity again after recording it, and so reports it as a duplicate.
-            return Err(invalid(format!("Ignoring duplicate entity {}", shown(entity))));
+            return Err(invalid(format!("Ignoring duplicate entity {}", format_entity(entity))));
         }
         changes.push((&op.key, (!op.remove).then_some(op.value)));
     }
     Ok(changes)
 }
 
-fn decide(
+/// Validates the entity and its new quotas, and returns a record for each quota that changes.
+fn quota_records(
     image: &Image,
     entity: &QuotaEntity,
     changes: &[(&str, Option<f64>)],
 ) -> Result<Vec<VersionedRecord>, ApiError> {
     check_entity(entity)?;
-    let of_address = entity.contains_key(keys::IP);
+    let is_address = entity.contains_key(keys::IP);
     let current = image.client_quotas.get(entity);
     let mut records = Vec::with_capacity(changes.len());
     for (key, value) in changes {
-        let known = current.and_then(|quotas| quotas.get(*key)).copied();
+        let current_value = current.and_then(|quotas| quotas.get(*key)).copied();
         if let Some(value) = value {
-            keys::check(of_address, key, *value)?;
+            keys::check(is_address, key, *value)?;
         }
         // An unchanged value needs no record: tools set the same quotas again and again.
-        if known != *value {
+        if current_value != *value {
             records.push((MetadataRecord::ClientQuota(record(entity, key, *value)), 0));
         }
     }
     Ok(records)
 }
 
-/// Kafka's checks, in its order.
+/// Validates an entity with Kafka's checks, in Kafka's order.
 fn check_entity(entity: &QuotaEntity) -> Result<(), ApiError> {
     if entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity"));
@@ -114,6 +116,7 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), ApiError> {
             return Err(invalid(format!("Empty {kind} not supported")));
         }
     }
+
     let Some(ip) = entity.get(keys::IP) else { return Ok(()) };
     if entity.len() > 1 {
         return Err(invalid(
@@ -143,7 +146,7 @@ fn record(entity: &QuotaEntity, key: &str, value: Option<f64>) -> ClientQuotaRec
     }
 }
 
-fn answer(entity: QuotaEntity, result: &Result<(), ApiError>) -> EntryDataResponse {
+fn entry_response(entity: QuotaEntity, result: &Result<(), ApiError>) -> EntryDataResponse {
     let (error_code, error_message) = code_and_message(result);
     let part =
         |(entity_type, entity_name)| EntityData { entity_type, entity_name, ..Default::default() };

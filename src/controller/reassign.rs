@@ -10,7 +10,7 @@
 
 use std::collections::HashSet;
 
-use crate::elections::{Change, Election};
+use crate::elections::{Change, Election, without};
 use crate::machine::Machine;
 use crate::requests::Decision;
 use crate::topic_rules::check_reassignment;
@@ -29,34 +29,35 @@ impl Machine {
         &self,
         request: &AlterPartitionReassignmentsRequest,
     ) -> Decision<AlterPartitionReassignmentsResponse> {
-        let allows_factor = request.allow_replication_factor_change;
+        let may_change_factor = request.allow_replication_factor_change;
         let mut records = Vec::new();
         let mut responses = Vec::new();
         // Two changes of one partition would both start from its present state, and their records would mix.
         let mut seen = HashSet::new();
         for topic in &request.topics {
-            let found = self.topic(&topic.name);
-            let each = topic.partitions.iter().map(|wanted| {
+            let existing = self.topic(&topic.name);
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for wanted in &topic.partitions {
                 let is_first = seen.insert((&*topic.name, wanted.partition_index));
-                let outcome = match found {
+                let outcome = match existing {
                     _ if !is_first => Err(ApiError::new(
                         ErrorCode::InvalidRequest,
                         "The request names the partition twice.",
                     )),
-                    Some(found) => self.reassign(found, wanted, allows_factor),
-                    None => Err(unknown()),
+                    Some(existing) => self.reassign(existing, wanted, may_change_factor),
+                    None => Err(unknown_partition()),
                 };
                 let outcome = outcome.map(|record| records.extend(record));
-                result_of(wanted.partition_index, outcome)
-            });
-            let partitions = each.collect();
+                partitions.push(partition_result(wanted.partition_index, outcome));
+            }
             let name = topic.name.clone();
             responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
         }
-        Decision::of(
+
+        Decision::non_atomic(
             records,
             AlterPartitionReassignmentsResponse {
-                allow_replication_factor_change: allows_factor,
+                allow_replication_factor_change: may_change_factor,
                 error_message: None,
                 responses,
                 ..Default::default()
@@ -69,16 +70,17 @@ impl Machine {
         &self,
         topic: &TopicImage,
         wanted: &ReassignablePartition,
-        allows_factor: bool,
+        may_change_factor: bool,
     ) -> Result<Option<VersionedRecord>, ApiError> {
         let index = wanted.partition_index;
-        let partition = topic.partition(index).ok_or_else(unknown)?;
+        let partition = topic.partition(index).ok_or_else(unknown_partition)?;
         if let Some(target) = &wanted.replicas {
             self.check_assignment(target, None)?;
-            check_factor(partition, target, allows_factor)?;
+            check_factor(partition, target, may_change_factor)?;
         }
         let target = wanted.replicas.as_deref();
         check_reassignment(self.image(), &self.config, (&topic.name, index), target)?;
+
         let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
         match &wanted.replicas {
             Some(target) => begin(&mut change, partition, target),
@@ -87,7 +89,8 @@ impl Machine {
         Ok(change.build().map(|record| self.change_record(record)))
     }
 
-    /// Removes the replicas that a reassignment added.
+    /// Cancels a reassignment: removes the replicas that it has added. If none of the original
+    /// replicas is in sync, that may lose records, and so needs `unclean.leader.election.enable`.
     fn cancel(
         &self,
         change: &mut Change<'_>,
@@ -97,17 +100,18 @@ impl Machine {
         if !partition.is_reassigning() {
             return Err(ErrorCode::NoReassignmentInProgress.into());
         }
-        let old = |list: &[NodeId]| without(list, &partition.adding_replicas);
-        change.isr = old(&partition.isr);
-        change.replicas = old(&partition.replicas);
+
+        change.isr = without(&partition.isr, &partition.adding_replicas);
+        change.replicas = without(&partition.replicas, &partition.adding_replicas);
         if change.isr.is_empty() {
             // None of the remaining replicas is in sync. Unless their logs can be compared, the first one joins the
             // set even if it lacks data: an empty set would leave the partition without a leader for good.
             if !change.compares_logs() {
                 change.isr = change.replicas.first().copied().into_iter().collect();
             }
-            let serves = change.replicas.iter().any(|node| self.serves(*node, partition));
-            if !serves || !self.is_unclean_election_enabled(topic) {
+            let has_working_replica =
+                change.replicas.iter().any(|node| self.serves(*node, partition));
+            if !has_working_replica || !self.is_unclean_election_enabled(topic) {
                 return Err(ApiError::new(
                     ErrorCode::InvalidReplicaAssignment,
                     "The reassignment cannot be cancelled: none of the original replicas is in sync.",
@@ -115,6 +119,7 @@ impl Machine {
             }
             change.election = Election::Unclean;
         }
+
         change.adding.clear();
         change.removing.clear();
         Ok(())
@@ -138,29 +143,29 @@ fn begin(change: &mut Change<'_>, partition: &PartitionRegistration, target: &[N
     change.removing = removing;
 }
 
-fn without(list: &[NodeId], those: &[NodeId]) -> Vec<NodeId> {
-    list.iter().copied().filter(|node| !those.contains(node)).collect()
-}
-
-/// During a reassignment, the replication factor is that of the target.
+/// Refuses a `target` with another replication factor, unless the request allows that. During a
+/// reassignment, the current factor is that of its target.
 fn check_factor(
     partition: &PartitionRegistration,
     target: &[NodeId],
-    allows_factor: bool,
+    may_change_factor: bool,
 ) -> Result<(), ApiError> {
     let current = without(&partition.replicas, &partition.removing_replicas).len();
-    if allows_factor || current == target.len() {
+    if may_change_factor || current == target.len() {
         return Ok(());
     }
     let text = format!("The replication factor is changed from {current} to {}", target.len());
     Err(ApiError::new(ErrorCode::InvalidReplicationFactor, text))
 }
 
-fn unknown() -> ApiError {
+fn unknown_partition() -> ApiError {
     ApiError::new(ErrorCode::UnknownTopicOrPartition, ErrorCode::UnknownTopicOrPartition.message())
 }
 
-fn result_of(partition_index: i32, outcome: Result<(), ApiError>) -> ReassignablePartitionResponse {
+fn partition_result(
+    partition_index: i32,
+    outcome: Result<(), ApiError>,
+) -> ReassignablePartitionResponse {
     let (code, error_message) = match outcome {
         Ok(()) => (ErrorCode::None, None),
         Err(error) => (error.code, Some(error.text().to_owned())),

@@ -42,8 +42,8 @@ impl Machine {
         version: i16,
         now: Millis,
     ) -> Decision<BrokerRegistrationResponse> {
-        match self.registered(request, version, now) {
-            Ok((broker_epoch, records)) => Decision::of(
+        match self.registration_records(request, version, now) {
+            Ok((broker_epoch, records)) => Decision::non_atomic(
                 records,
                 BrokerRegistrationResponse { broker_epoch, ..Default::default() },
             ),
@@ -57,13 +57,17 @@ impl Machine {
         }
     }
 
-    fn registered(
+    /// Validates a registration, and returns the broker's epoch and the records. A new incarnation
+    /// starts fenced, and the previous one leaves its in-sync sets. A repeated registration of the
+    /// same incarnation keeps its epoch and its state.
+    fn registration_records(
         &mut self,
         request: &BrokerRegistrationRequest,
         version: i16,
         now: Millis,
     ) -> Result<(i64, Vec<VersionedRecord>), ApiError> {
         self.check_registration(request, now)?;
+
         let id = request.broker_id;
         let existing = self.broker(id).map(|broker| (broker.incarnation_id, broker.epoch));
         let mut record = RegisterBrokerRecord {
@@ -78,6 +82,7 @@ impl Machine {
         if self.image().features.metadata_version().is_directory_assignment_supported() {
             record.log_dirs = request.log_dirs.clone();
         }
+
         let mut records = Vec::new();
         match self.broker(id).filter(|broker| broker.incarnation_id == request.incarnation_id) {
             Some(same) => {
@@ -90,16 +95,19 @@ impl Machine {
                 // everything that it had acknowledged was synced. No request can contain the epoch −2.
                 let known_epoch = existing.map_or(-2, |(_, epoch)| epoch);
                 // If a log directory is missing, its records are lost, so the shutdown does not count as clean.
-                let has_all = self.broker(id).is_none_or(|broker| {
+                let has_all_directories = self.broker(id).is_none_or(|broker| {
                     broker.log_dirs.iter().all(|dir| request.log_dirs.contains(dir))
                 });
-                let clean = version >= 3 && known_epoch == request.previous_broker_epoch && has_all;
+                let clean = version >= 3
+                    && known_epoch == request.previous_broker_epoch
+                    && has_all_directories;
                 self.broker_shut_down(id, clean, &mut records);
                 // The epoch is the offset of the first of these records, which is unique to this registration.
                 record.broker_epoch = self.next_offset;
                 self.heartbeats.remove(id);
             }
         }
+
         self.heartbeats.register(id, record.fenced);
         let broker_epoch = record.broker_epoch;
         // The registration comes last: if the batches before it are the only ones that survive, the broker registers
@@ -126,6 +134,7 @@ impl Machine {
             );
             return Err(ApiError::new(ErrorCode::InconsistentClusterId, text));
         }
+
         // The previous incarnation ends with its session. Until then, a second process with the same id is an
         // operator's mistake.
         if let Some(existing) = self.broker(request.broker_id) {
@@ -136,6 +145,7 @@ impl Machine {
                 return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, text));
             }
         }
+
         if request.is_migrating_zk_broker {
             let text = "Controller does not support registering ZK brokers.";
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
@@ -145,9 +155,14 @@ impl Machine {
         }
         self.check_features(&request.features)?;
         let features = broker_features(request);
-        self.check_abilities(&features.iter().map(|one| &*one.name).collect::<Vec<_>>(), true)
+        self.check_abilities(
+            &features.iter().map(|feature| &*feature.name).collect::<Vec<_>>(),
+            true,
+        )
     }
 
+    /// Checks that the broker names its log directories, and that their ids are valid and unique in
+    /// the cluster.
     fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
         let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRegistration, text));
         if request.log_dirs.is_empty() {
@@ -160,6 +175,7 @@ impl Machine {
         if distinct.len() != request.log_dirs.len() {
             return invalid("Duplicate directory ID in request".to_owned());
         }
+
         // Refuse a directory id that another broker has: the disk was probably copied, replicas included.
         for other in self.brokers().filter(|broker| broker.id != request.broker_id) {
             if let Some(directory) =
@@ -182,6 +198,7 @@ impl Machine {
             );
             ApiError::new(ErrorCode::UnsupportedVersion, text)
         };
+
         for feature in features {
             let level = self.image().features.level(&feature.name);
             if !(feature.min_supported_version..=feature.max_supported_version).contains(&level) {
@@ -190,6 +207,7 @@ impl Machine {
                 return Err(unsupported(&feature.name, level, min, max));
             }
         }
+
         if !features.iter().any(|feature| feature.name == METADATA_VERSION) {
             let text = "Request features do not contain 'metadata.version'";
             return Err(ApiError::new(ErrorCode::InvalidRegistration, text));
@@ -216,17 +234,19 @@ impl Machine {
                 ..Default::default()
             });
         };
+
         let mut records = Vec::new();
         // The broker's data is lost to the cluster, so its replicas are neither in sync nor eligible.
-        let happening = BrokerTransition { unclean: Some(id), ..BrokerTransition::default() };
-        self.update_partitions(self.index.in_sync_on(id), happening, &mut records);
-        self.update_partitions(self.index.eligible_on(id), happening, &mut records);
+        let transition = BrokerTransition::lost_data(id);
+        self.update_partitions(self.index.in_sync_on(id), transition, &mut records);
+        self.update_partitions(self.index.eligible_on(id), transition, &mut records);
         let record = UnregisterBrokerRecord { broker_id: id, broker_epoch, ..Default::default() };
         records.push((MetadataRecord::UnregisterBroker(record), 0));
-        Decision::of(records, UnregisterBrokerResponse::default())
+        Decision::non_atomic(records, UnregisterBrokerResponse::default())
     }
 
-    /// Accepts a controller's registration.
+    /// Stores a controller's registration, unless the controller lacks an ability that the cluster
+    /// uses.
     pub(crate) fn register_controller(
         &self,
         request: &ControllerRegistrationRequest,
@@ -239,8 +259,10 @@ impl Machine {
                 ..Default::default()
             });
         }
+
         // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
-        let mut names: Vec<_> = request.features.iter().map(|one| one.name.as_str()).collect();
+        let mut names: Vec<_> =
+            request.features.iter().map(|feature| feature.name.as_str()).collect();
         names.extend(identity::is_marked(&request.unknown_tags).then_some(NODE));
         if let Err(error) = self.check_abilities(&names, false) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
@@ -250,24 +272,12 @@ impl Machine {
                 ..Default::default()
             });
         }
-        let endpoint = |listener: &controller_registration::Listener| ControllerEndpoint {
-            name: listener.name.clone(),
-            host: listener.host.clone(),
-            port: listener.port,
-            security_protocol: listener.security_protocol,
-            ..Default::default()
-        };
-        let feature = |feature: &controller_registration::Feature| ControllerFeature {
-            name: feature.name.clone(),
-            min_supported_version: feature.min_supported_version,
-            max_supported_version: feature.max_supported_version,
-            ..Default::default()
-        };
+
         let record = RegisterControllerRecord {
             controller_id: request.controller_id,
             incarnation_id: request.incarnation_id,
-            end_points: request.listeners.iter().map(endpoint).collect(),
-            features: request.features.iter().map(feature).collect(),
+            end_points: request.listeners.iter().map(controller_endpoint).collect(),
+            features: request.features.iter().map(controller_feature).collect(),
             ..Default::default()
         };
         let records = vec![(MetadataRecord::RegisterController(record), 0)];
@@ -286,6 +296,7 @@ impl Machine {
                 ..Default::default()
             })
         };
+
         let controller_id = request.controller_id;
         if controller_id == self.settings.node_id {
             let text = "Controller cannot unregister itself while it is active.";
@@ -299,9 +310,29 @@ impl Machine {
             let text = format!("Controller ID {controller_id} is not currently registered.");
             return refuse(ErrorCode::ControllerIdNotRegistered, text);
         }
+
         let record = UnregisterControllerRecord { controller_id, ..Default::default() };
         let records = vec![(MetadataRecord::UnregisterController(record), 0)];
         Decision::atomic(records, UnregisterControllerResponse::default())
+    }
+}
+
+fn controller_endpoint(listener: &controller_registration::Listener) -> ControllerEndpoint {
+    ControllerEndpoint {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port,
+        security_protocol: listener.security_protocol,
+        ..Default::default()
+    }
+}
+
+fn controller_feature(feature: &controller_registration::Feature) -> ControllerFeature {
+    ControllerFeature {
+        name: feature.name.clone(),
+        min_supported_version: feature.min_supported_version,
+        max_supported_version: feature.max_supported_version,
+        ..Default::default()
     }
 }
 
@@ -318,7 +349,9 @@ fn broker_endpoint(listener: &broker_registration::Listener) -> BrokerEndpoint {
 /// The features to store for a broker. Releases up to 568dc3d6 show by a tag alone that they are Vltava.
 fn broker_features(request: &BrokerRegistrationRequest) -> Vec<BrokerFeature> {
     let mut features: Vec<_> = request.features.iter().map(broker_feature).collect();
-    if identity::is_marked(&request.unknown_tags) && features.iter().all(|one| one.name != NODE) {
+    if identity::is_marked(&request.unknown_tags)
+        && features.iter().all(|feature| feature.name != NODE)
+    {
         let name = NODE.to_owned();
         let max_supported_version = support::LEVELS.max;
         features.push(BrokerFeature { name, max_supported_version, ..Default::default() });

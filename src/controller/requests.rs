@@ -118,7 +118,7 @@ impl<R> Decision<R> {
     }
 
     /// A decision that writes `records` in order, in as many batches as they need.
-    pub(crate) fn of(records: Vec<VersionedRecord>, reply: R) -> Self {
+    pub(crate) fn non_atomic(records: Vec<VersionedRecord>, reply: R) -> Self {
         Self { records, atomic: false, upgrades_quorum: false, reply }
     }
 
@@ -225,7 +225,7 @@ exchanges! {
 }
 
 /// The standard text of an error code, for responses in which Kafka sends it.
-pub(crate) fn explained(code: ErrorCode) -> Option<String> {
+pub(crate) fn standard_message(code: ErrorCode) -> Option<String> {
     code.is_error().then(|| code.message().to_owned())
 }
 

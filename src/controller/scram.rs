@@ -21,15 +21,17 @@ use vltava_protocol::wire::stored::metadata::{
 };
 use vltava_raft::events::VersionedRecord;
 
-/// Each user succeeds or fails on its own, and may appear once.
+/// Deletes and sets credentials. Each user succeeds or fails on its own, and may appear only once.
 pub(crate) fn alter(
     image: &Image,
     request: &AlterUserScramCredentialsRequest,
 ) -> Decision<AlterUserScramCredentialsResponse> {
     let mut users: BTreeMap<&str, Result<VersionedRecord, ApiError>> = BTreeMap::new();
     let supported = image.features.metadata_version().is_scram_supported();
-    let deletions = request.deletions.iter().map(|one| (one.name.as_str(), deletion(image, one)));
-    let upsertions = request.upsertions.iter().map(|one| (one.name.as_str(), upsertion(one)));
+    let deletions =
+        request.deletions.iter().map(|asked| (asked.name.as_str(), deletion_record(image, asked)));
+    let upsertions =
+        request.upsertions.iter().map(|asked| (asked.name.as_str(), upsertion_record(asked)));
     for (user, verdict) in deletions.chain(upsertions) {
         let verdict = match users.get(user) {
             // The first error of a user counts.
@@ -46,18 +48,18 @@ pub(crate) fn alter(
         };
         users.insert(user, verdict);
     }
+
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(users.len());
     for (user, verdict) in users {
         let (error_code, error_message) =
-            code_and_message(&verdict.as_ref().map(|_| ()).map_err(Clone::clone));
+            code_and_message(&verdict.map(|record| records.push(record)));
         results.push(AlterUserScramCredentialsResult {
             user: user.to_owned(),
             error_code,
             error_message,
             ..Default::default()
         });
-        records.extend(verdict);
     }
     Decision::atomic(records, AlterUserScramCredentialsResponse { results, ..Default::default() })
 }
@@ -75,7 +77,10 @@ fn mechanism(user: &str, id: i8) -> Result<Mechanism, ApiError> {
     })
 }
 
-fn deletion(image: &Image, asked: &ScramCredentialDeletion) -> Result<VersionedRecord, ApiError> {
+fn deletion_record(
+    image: &Image,
+    asked: &ScramCredentialDeletion,
+) -> Result<VersionedRecord, ApiError> {
     let mechanism = mechanism(&asked.name, asked.mechanism)?;
     if image.scram.get(mechanism.id(), &asked.name).is_none() {
         let why = "Attempt to delete a user credential that does not exist";
@@ -89,7 +94,8 @@ fn deletion(image: &Image, asked: &ScramCredentialDeletion) -> Result<VersionedR
     Ok((MetadataRecord::RemoveUserScramCredential(record), 0))
 }
 
-fn upsertion(asked: &ScramCredentialUpsertion) -> Result<VersionedRecord, ApiError> {
+/// Checks a new or changed SCRAM credential, and returns the record that stores it.
+fn upsertion_record(asked: &ScramCredentialUpsertion) -> Result<VersionedRecord, ApiError> {
     let mechanism = mechanism(&asked.name, asked.mechanism)?;
     if asked.iterations < mechanism.min_iterations() {
         return Err(unacceptable("Too few iterations"));
@@ -101,6 +107,7 @@ fn upsertion(asked: &ScramCredentialUpsertion) -> Result<VersionedRecord, ApiErr
         // Java's cipher refuses an empty key, and Kafka responds with the exception's text.
         return Err(ApiError::new(ErrorCode::UnknownServerError, "Empty key"));
     }
+
     let credential = mechanism.credential(&asked.salt, &asked.salted_password, asked.iterations);
     let record = UserScramCredentialRecord {
         name: asked.name.clone(),

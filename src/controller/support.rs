@@ -10,7 +10,8 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
 
 impl Machine {
-    /// Keeps out a node that lacks an ability in use. `features` are those of its registration.
+    /// Refuses a node that lacks an ability that the cluster uses. `features` are the names of the
+    /// features in its registration.
     pub(crate) fn check_abilities(
         &self,
         features: &[&str],
@@ -31,18 +32,24 @@ impl Machine {
                 ));
             }
         }
+
         if reasons.is_empty() {
             return Ok(());
         }
         Err(ApiError::new(ErrorCode::UnsupportedVersion, reasons.join(" ")))
     }
 
-    /// Another controller that may become active, and lacks an ability.
+    /// Names another controller that may become active and lacks `ability`, if there is one.
     pub(crate) fn controller_without(&self, ability: &Ability) -> Option<String> {
         // A controller that has left a static quorum stays registered.
         let is_voter = |id| {
             self.settings.kraft_version > 0
-                || self.settings.config.controller_quorum_voters().iter().any(|one| one.id == id)
+                || self
+                    .settings
+                    .config
+                    .controller_quorum_voters()
+                    .iter()
+                    .any(|voter| voter.id == id)
         };
         ability.controller_without(self.image(), |id| id != self.settings.node_id && is_voter(id))
     }
@@ -65,14 +72,16 @@ pub(crate) fn check_new(image: &Image, settings: &ConfigMap) -> Result<(), ApiEr
     Ok(())
 }
 
-/// Like [`check_new`], for the records that change the settings of one resource.
+/// Like [`check_new`], for the records that change the settings of one resource. Returns them
+/// unchanged.
 pub(crate) fn check_change(
     image: &Image,
     records: Vec<VersionedRecord>,
 ) -> Result<Vec<VersionedRecord>, ApiError> {
-    let set = records.iter().filter_map(|(record, _)| match record {
+    let new_values = records.iter().filter_map(|(record, _)| match record {
         MetadataRecord::Config(change) => Some((change.name.clone(), change.value.clone()?)),
         _ => None,
     });
-    check_new(image, &set.collect_map()).map(|()| records)
+    check_new(image, &new_values.collect_map())?;
+    Ok(records)
 }

@@ -1,10 +1,13 @@
-//! Decides about this cluster's part in a switch (`protocol::mirrors::switch`), and about the fences of topics. Pure.
+//! Decides about this cluster's part in a *switch*, which moves producers and consumers from one
+//! cluster to another (`protocol::mirrors::switch`). Also decides about the *fences* that keep a
+//! topic from taking writes meanwhile. Pure.
 //!
 //! Each change of a topic names its switch, and counts only in the stage for which it was meant.
 
 use crate::machine::Machine;
 use crate::mirrors::{
-    Decided, invalid, no_link, number, raise_epoch, refused, set, set_mirror, set_stored,
+    Decided, entry_record, invalid, link_not_found, mirror_record, parse_entry,
+    partition_state_record, policy_violation, raise_epoch,
 };
 use vltava_metadata::switches::{self, MOVED_KEY, fence_key, switch_key};
 use vltava_metadata::topics::TopicImage;
@@ -22,44 +25,60 @@ use vltava_raft::events::VersionedRecord;
 /// The longest id of a cluster, and the longest state in a request.
 const TEXT_BYTES_MAX: usize = 4_000;
 
-fn outdated() -> ApiError {
-    refused("The switch is in another stage by now.".to_owned())
+fn wrong_stage() -> ApiError {
+    policy_violation("The switch is in another stage by now.".to_owned())
 }
 
-fn entry<T: Private>(resource: &AlterConfigsResource, name: &str) -> Result<T, ApiError> {
+/// Decodes the JSON in the entry `name` of a request's resource.
+fn decode_entry<T: Private>(resource: &AlterConfigsResource, name: &str) -> Result<T, ApiError> {
     let text = entry_of(resource, name).filter(|text| text.len() <= TEXT_BYTES_MAX);
     let value = text.and_then(|text| decode(text).ok());
     value.ok_or_else(|| invalid(format!("The request lacks a valid '{name}'.")))
 }
 
-fn store(peer: &str, switch: &Switch) -> VersionedRecord {
-    set(switch_key(peer), Some(encode(switch)))
+fn switch_record(peer: &str, switch: &Switch) -> VersionedRecord {
+    entry_record(switch_key(peer), Some(encode(switch)))
 }
 
-fn lift(image: &Image, is_meant: impl Fn(&SwitchId) -> bool) -> Vec<VersionedRecord> {
-    let meant = switches::fences(image).filter(|(_, fence)| is_meant(fence));
-    meant.map(|(topic, _)| set(fence_key(topic.id), None)).collect()
+/// The records that remove the fences whose switch `should_lift` accepts.
+fn lift_fences(image: &Image, should_lift: impl Fn(&SwitchId) -> bool) -> Vec<VersionedRecord> {
+    switches::fences(image)
+        .filter(|(_, fence)| should_lift(fence))
+        .map(|(topic, _)| entry_record(fence_key(topic.id), None))
+        .collect()
 }
 
-/// Ends a switch without the other cluster.
-pub(super) fn give_up((peer, switch): (&str, Switch)) -> VersionedRecord {
+/// The record that ends a switch without the other cluster, `peer`. A switch that can still be
+/// taken back is taken back; otherwise this cluster serves.
+pub(super) fn abandon_switch(peer: &str, switch: Switch) -> VersionedRecord {
     let stage = match switch.stage {
         Stage::Awaiting => Stage::Cancelled,
         Stage::Leaving => Stage::Staying,
         _ => Stage::Serving,
     };
-    store(peer, &Switch { stage, ..switch })
+    switch_record(peer, &Switch { stage, ..switch })
 }
 
-/// Makes the cluster serve its clients again, once it copies nothing more from the source to which it sends them.
-pub(super) fn keep_clients(image: &Image, link: &str) -> Option<VersionedRecord> {
-    switches::moved(image).filter(|switch| switch.link == link)?;
-    let is_copied =
-        |it: &Mirror| it.link == link && !matches!(it.phase, Phase::Sealing | Phase::Stopped);
-    mirrors::mirrors(image).all(|(_, it)| !is_copied(&it)).then(|| set(MOVED_KEY.to_owned(), None))
+/// Returns the record that stops redirecting clients to the source cluster of `link`.
+///
+/// Returns `None` if clients are not redirected there, or while a topic is still mirrored from it.
+pub(super) fn end_redirection(image: &Image, link: &str) -> Option<VersionedRecord> {
+    let switch = switches::moved(image)?;
+    if switch.link != link {
+        return None;
+    }
+
+    let is_still_mirroring = mirrors::mirrors(image).any(|(_, mirror)| {
+        mirror.link == link && !matches!(mirror.phase, Phase::Sealing | Phase::Stopped)
+    });
+    if is_still_mirroring {
+        return None;
+    }
+
+    Some(entry_record(MOVED_KEY.to_owned(), None))
 }
 
-/// Refuses a topic that the clients would leave behind.
+/// Refuses a new topic while the clients are moving to another cluster, which would not have it.
 pub(super) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     let is_leaving = switches::leaving(image).is_some_and(|switch| switch.terms.moves_clients);
     if is_leaving && !name.starts_with("__") {
@@ -72,33 +91,49 @@ pub(super) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError>
     }
 }
 
-/// Removes the fence of a topic whose mirror starts. A start by a switch needs the fence of that switch.
-pub(super) fn follow(image: &Image, id: TopicId, resource: &AlterConfigsResource) -> Decided {
+/// Returns the record that removes the fence of topic `id`, whose mirror starts, if it has a fence.
+///
+/// Fails while the switch that has set the fence can still be taken back. A start by a switch also
+/// fails unless the topic has the fence of that switch.
+pub(super) fn unfence_for_mirror(
+    image: &Image,
+    id: TopicId,
+    resource: &AlterConfigsResource,
+) -> Decided {
     let fence = switches::fence_of(image, id);
-    let is_early =
-        fence.as_ref().is_some_and(|it| switches::in_stage(image, it, &[Stage::Leaving]).is_some());
-    if is_early || (entry_of(resource, SWITCH).is_some() && fence != Some(entry(resource, SWITCH)?))
-    {
-        return Err(outdated());
+    let is_still_leaving = fence
+        .as_ref()
+        .is_some_and(|fence| switches::in_stage(image, fence, &[Stage::Leaving]).is_some());
+    if is_still_leaving {
+        return Err(wrong_stage());
     }
-    Ok(Vec::from_iter(fence.map(|_| set(fence_key(id), None))))
+    if entry_of(resource, SWITCH).is_some() && fence != Some(decode_entry(resource, SWITCH)?) {
+        return Err(wrong_stage());
+    }
+
+    if fence.is_none() {
+        return Ok(Vec::new());
+    }
+    Ok(vec![entry_record(fence_key(id), None)])
 }
 
-/// Lets a mirror take writes behind the ends in the request. It keeps the state of its producers.
-fn open(
+/// Ends the mirroring of `topic` for the switch `id`, so that it takes writes after the end offsets
+/// in the request. The topic keeps the state of its producers.
+fn open_for_writes(
     image: &Image,
     topic: &TopicImage,
     id: &SwitchId,
     resource: &AlterConfigsResource,
 ) -> Decided {
     let switch =
-        switches::in_stage(image, id, &[Stage::Opening, Stage::Serving]).ok_or_else(outdated)?;
+        switches::in_stage(image, id, &[Stage::Opening, Stage::Serving]).ok_or_else(wrong_stage)?;
     let mirror = mirrors::mirror_of(image, topic.id)
-        .filter(|it| it.link == switch.link)
-        .ok_or_else(outdated)?;
+        .filter(|mirror| mirror.link == switch.link)
+        .ok_or_else(wrong_stage)?;
     if matches!(mirror.phase, Phase::Sealing | Phase::Stopped) {
         return Ok(Vec::new());
     }
+
     let ends: Vec<Offset> = resource
         .configs
         .iter()
@@ -108,8 +143,9 @@ fn open(
     if ends.len() != topic.partitions.len() {
         return Err(invalid("The request lacks the end of a partition."));
     }
+
     let mut records = Vec::new();
-    for ((number, partition), offset) in topic.partitions.iter().zip(ends) {
+    for ((index, partition), offset) in topic.partitions.iter().zip(ends) {
         let stop = Some(Stop {
             at: Point { offset, epoch: partition.leader_epoch - 1 },
             own_epoch: partition.leader_epoch,
@@ -118,14 +154,15 @@ fn open(
             aborted_count: 0,
             is_sealed: true,
         });
-        records.push(set_stored(
+        records.push(partition_state_record(
             topic.id,
-            number,
-            &Stored { stop, ..mirrors::stored(image, topic.id, number) },
+            index,
+            &Stored { stop, ..mirrors::stored(image, topic.id, index) },
         ));
     }
+
     let handover = Some(Handover::Switched);
-    records.push(set_mirror(
+    records.push(mirror_record(
         topic.id,
         &Mirror { phase: Phase::Stopped, is_in_order: true, handover, ..mirror },
     ));
@@ -133,114 +170,138 @@ fn open(
 }
 
 impl Machine {
+    /// Checks that all nodes support switches.
     fn check_nodes(&self) -> Result<(), ApiError> {
         match support::SWITCH.node_without(self.image(), &self.config) {
-            Some(node) => Err(refused(format!("The {node} runs {}.", support::SWITCH.lacked_by))),
+            Some(node) => {
+                Err(policy_violation(format!("The {node} runs {}.", support::SWITCH.lacked_by)))
+            }
             None => Ok(()),
         }
     }
 
-    /// Moves the switch with the cluster that `resource` names to its next stage.
+    /// Stores the new state of the switch with the cluster that `resource` names, if its stage may
+    /// follow the stored one. A repeated request changes nothing.
     pub(super) fn decide_switch(&self, resource: &AlterConfigsResource) -> Decided {
         let image = self.image();
         let peer = resource.resource_name.as_str();
-        let next: Switch = entry(resource, "state")?;
-        let known = switches::with(image, peer);
+        let next: Switch = decode_entry(resource, "state")?;
+        let current = switches::with(image, peer);
         if peer.len() > TEXT_BYTES_MAX || is_unreadable(image, &switch_key(peer)) {
             return Err(invalid(
                 "The other cluster's id is too long, or a later release has switched with it.",
             ));
         }
-        if known.as_ref() == Some(&next) {
+
+        if current.as_ref() == Some(&next) {
             return Ok(Vec::new());
         }
-        if !next.may_follow(known.as_ref()) {
-            return Err(outdated());
+        if !next.may_follow(current.as_ref()) {
+            return Err(wrong_stage());
         }
-        let mut records = vec![store(peer, &next)];
+
+        let mut records = vec![switch_record(peer, &next)];
         match next.stage {
+            // The switch begins, on either side.
             Stage::Awaiting | Stage::Leaving => {
                 self.check_nodes()?;
-                let link = mirrors::link(image, &next.link).ok_or_else(|| no_link(&next.link))?;
+                let link =
+                    mirrors::link(image, &next.link).ok_or_else(|| link_not_found(&next.link))?;
                 if link.prefix().is_some() || link.is_offer() {
-                    return Err(refused(format!(
+                    return Err(policy_violation(format!(
                         "No client can move over the cluster mirror '{}'.",
                         link.name
                     )));
                 }
+                // A serial of 0 is the fence of a failover, which belongs to no switch.
                 if switches::under_way(image).is_some()
-                    || switches::fences(image).any(|(_, it)| it.serial > 0)
+                    || switches::fences(image).any(|(_, fence)| fence.serial > 0)
                 {
-                    return Err(refused("Another switch is not finished.".to_owned()));
+                    return Err(policy_violation("Another switch is not finished.".to_owned()));
                 }
             }
-            Stage::Staying => {
-                records.extend(lift(image, |it| it.peer == peer && it.serial == next.serial))
+            // The switch is taken back, so its topics take writes again.
+            Stage::Staying => records.extend(lift_fences(image, |fence| {
+                fence.peer == peer && fence.serial == next.serial
+            })),
+            // A cluster that was left redirects its clients, and the one that serves them does not.
+            Stage::Left if next.terms.moves_clients => {
+                records.push(entry_record(MOVED_KEY.to_owned(), Some(encode(&next))));
             }
-            Stage::Left | Stage::Serving if next.terms.moves_clients => {
-                records.push(set(
-                    MOVED_KEY.to_owned(),
-                    (next.stage == Stage::Left).then(|| encode(&next)),
-                ));
+            Stage::Serving if next.terms.moves_clients => {
+                records.push(entry_record(MOVED_KEY.to_owned(), None));
             }
             _ => {}
         }
         Ok(records)
     }
 
-    /// Raises the epochs of the transaction coordinators, whose markers must pass those that were mirrored.
+    /// Raises the epochs of the transaction coordinators to at least `epoch.min`. Otherwise
+    /// partitions would refuse their markers as older than the mirrored ones.
     pub(super) fn raise_coordinators(&self, resource: &AlterConfigsResource) -> Decided {
-        let epoch_min = number(resource, "epoch.min")?;
+        let epoch_min = parse_entry(resource, "epoch.min")?;
         let topic = self.topic(TRANSACTION_TOPIC).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let lower = topic.partitions.iter().filter(|(_, it)| it.leader_epoch < epoch_min);
-        lower
-            .map(|(number, it)| raise_epoch(self.image(), (topic.id, number), it, epoch_min))
+        topic
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.leader_epoch < epoch_min)
+            .map(|(index, partition)| {
+                raise_epoch(self.image(), topic.id, index, partition, epoch_min)
+            })
             .collect()
     }
 
-    /// Makes the cluster independent of all others, on the operator's word.
-    pub(super) fn stand_alone(&self) -> Vec<VersionedRecord> {
+    /// Removes all fences, abandons a switch, and stops redirecting clients, at the operator's
+    /// request.
+    pub(super) fn unfence_cluster(&self) -> Vec<VersionedRecord> {
         let image = self.image();
-        let mut records = lift(image, |_| true);
-        records.extend(switches::under_way(image).map(give_up));
-        records.extend(switches::moved(image).map(|_| set(MOVED_KEY.to_owned(), None)));
+        let mut records = lift_fences(image, |_| true);
+        if let Some((peer, switch)) = switches::under_way(image) {
+            records.push(abandon_switch(peer, switch));
+        }
+        if switches::moved(image).is_some() {
+            records.push(entry_record(MOVED_KEY.to_owned(), None));
+        }
         records
     }
 
-    /// Fences a topic, or opens its mirror.
+    /// Fences a topic against writes, or with the action `open` lets a mirrored topic take writes.
     pub(super) fn decide_writes(&self, resource: &AlterConfigsResource, action: &str) -> Decided {
         let image = self.image();
         let name = resource.resource_name.as_str();
         let topic = self.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let id: SwitchId = entry(resource, SWITCH)?;
+        let id: SwitchId = decode_entry(resource, SWITCH)?;
         if action == "open" {
-            return open(image, topic, &id, resource);
+            return open_for_writes(image, topic, &id, resource);
         }
+
         let fence = switches::fence_of(image, topic.id);
         if fence.as_ref() == Some(&id) {
             return Ok(Vec::new());
         }
         if id.serial > 0 {
-            switches::in_stage(image, &id, &[Stage::Leaving]).ok_or_else(outdated)?;
+            // The fence belongs to a switch, which must be in the stage that fences topics.
+            switches::in_stage(image, &id, &[Stage::Leaving]).ok_or_else(wrong_stage)?;
             if fence.is_some() || mirrors::is_mirrored(image, name) {
-                return Err(refused(format!(
+                return Err(policy_violation(format!(
                     "Topic '{name}' takes no writes in this cluster either."
                 )));
             }
         } else {
+            // The fence follows a failover. Its request may be late: this topic may meanwhile have
+            // been mirrored back from the other cluster, or created again. Then it does nothing.
             self.check_nodes()?;
-            let generation = number(resource, "generation")?;
-            // The request of a failover may arrive after the way back.
-            let own = mirrors::mirror_of(image, topic.id);
-            let is_back =
-                own.is_some_and(|own| own.source_cluster == id.peer && own.generation > generation);
-            if is_back
+            let generation = parse_entry(resource, "generation")?;
+            let is_mirrored_back = mirrors::mirror_of(image, topic.id).is_some_and(|mirror| {
+                mirror.source_cluster == id.peer && mirror.generation > generation
+            });
+            if is_mirrored_back
                 || mirrors::is_mirrored(image, name)
-                || topic.id != number(resource, "topic.id")?
+                || topic.id != parse_entry(resource, "topic.id")?
             {
                 return Ok(Vec::new());
             }
         }
-        Ok(vec![set(fence_key(topic.id), Some(encode(&id)))])
+        Ok(vec![entry_record(fence_key(topic.id), Some(encode(&id)))])
     }
 }

@@ -12,20 +12,21 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::TABLE;
 use vltava_protocol::json::encode;
 use vltava_protocol::tables::{Entry, METADATA_ENDING, swapped};
+use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
 
-/// Changes the entry of a table, if it is still the one that the sender has seen.
+/// Replaces a table's entry in the catalog, if it is still the entry that the sender has read.
 pub(crate) fn swap(
     image: &Image,
     resource: &AlterConfigsResource,
     validate_only: bool,
 ) -> Decision<IncrementalAlterConfigsResponse> {
     let decided =
-        decide(image, resource).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
+        swap_record(image, resource).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
     let (error_code, error_message) = code_and_message(&decided.clone().map(drop));
     let responses = vec![AlterConfigsResourceResponse {
         error_code,
@@ -34,15 +35,21 @@ pub(crate) fn swap(
         resource_name: resource.resource_name.clone(),
         ..Default::default()
     }];
-    let records = decided.into_iter().filter(|_| !validate_only).collect();
+    let records = if validate_only { Vec::new() } else { decided.into_iter().collect() };
     Decision::atomic(records, IncrementalAlterConfigsResponse { responses, ..Default::default() })
 }
 
-fn decide(image: &Image, resource: &AlterConfigsResource) -> Result<VersionedRecord, &'static str> {
+/// Validates the swap of a table's entry, and returns the record with the new entry. A repeated
+/// request, whose new entry is already there, succeeds.
+fn swap_record(
+    image: &Image,
+    resource: &AlterConfigsResource,
+) -> Result<VersionedRecord, &'static str> {
     let name = &resource.resource_name;
     let [before, after] = swapped(resource).ok_or("The entry of the table cannot be read.")?;
     let present = tables::entry(image, name);
     let key = format!("{TABLE}{name}");
+
     // An operator may drop a table whose entry only has further fields.
     if is_unreadable(image, &key) && (present.is_none() || after.is_some()) {
         return Err(
@@ -52,40 +59,48 @@ fn decide(image: &Image, resource: &AlterConfigsResource) -> Result<VersionedRec
     if present != before && present != after {
         return Err("The table has changed meanwhile.");
     }
+
     if let Some(Entry { topic_id, folder, metadata, is_external, .. }) = &after {
-        let is_free = || {
-            image.topics.name(*topic_id).is_some_and(|topic| tables::mode(image, topic).is_some())
-                && tables::of_topic(image, *topic_id).is_none()
-                && tables::unreadable_of(image, &topic_id.to_string()).is_none()
-        };
-        if present.is_none_or(|it| it.topic_id != *topic_id) && !is_free() {
+        let is_new_table = present.is_none_or(|entry| entry.topic_id != *topic_id);
+        if is_new_table && !needs_table(image, *topic_id) {
             return Err("The topic needs no table, or has one already.");
         }
-        let is_own = |url: &String| {
+        let is_in_folder = metadata.as_ref().is_none_or(|url| {
             url.starts_with(&format!("{folder}/metadata/")) && url.ends_with(METADATA_ENDING)
-        };
-        if !is_external && !metadata.as_ref().is_none_or(is_own) {
+        });
+        if !is_external && !is_in_folder {
             return Err("That is not the address of a metadata file in the table's folder.");
         }
     }
+
     let record = own_settings::record(key, after.as_ref().map(encode));
     Ok((MetadataRecord::Config(record), 0))
 }
 
-/// Checks the records that change the settings of one resource. `visible`: see
-/// [`crate::requests::RequestContext::visible_tags`].
+/// Whether the topic's settings ask for a table, and it has none yet.
+fn needs_table(image: &Image, topic_id: TopicId) -> bool {
+    image.topics.name(topic_id).is_some_and(|topic| tables::mode(image, topic).is_some())
+        && tables::of_topic(image, topic_id).is_none()
+        && tables::unreadable_of(image, &topic_id.to_string()).is_none()
+}
+
+/// Checks the records that change the settings of one resource, and returns them unchanged. A table
+/// exposes the topic's records, so the caller must be allowed to read the topic, and each tag that
+/// it unmasks. `visible`: see [`crate::requests::RequestContext::visible_tags`].
 pub(crate) fn check_change(
     image: &Image,
     config: &Config,
     visible: &[String],
     records: Vec<VersionedRecord>,
 ) -> Result<Vec<VersionedRecord>, ApiError> {
-    let is_meant = |key: &str| [MODE, UNMASKED_TAGS, own_settings::ENCRYPTION_KEY].contains(&key);
-    let Some((topic, before, after)) = topic_change(image, &records, is_meant) else {
+    let affects_table =
+        |key: &str| [MODE, UNMASKED_TAGS, own_settings::ENCRYPTION_KEY].contains(&key);
+    let Some((topic, before, after)) = topic_change(image, &records, affects_table) else {
         return Ok(records);
     };
     let denied = |why: String| Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
-    for tag in unmasked_in(&after).filter(|tag| unmasked_in(&before).all(|it| it != *tag)) {
+    for tag in unmasked_in(&after).filter(|tag| unmasked_in(&before).all(|old_tag| old_tag != *tag))
+    {
         let name = tag_resource(tag, topic);
         if !visible.contains(&name) {
             return denied(format!(
@@ -93,16 +108,19 @@ pub(crate) fn check_change(
             ));
         }
     }
-    let begins = mode_in(&before).is_none() && mode_in(&after).is_some();
-    if begins && config.has_authorizer() && !visible.contains(topic) {
+
+    let adds_table = mode_in(&before).is_none() && mode_in(&after).is_some();
+    if adds_table && config.has_authorizer() && !visible.contains(topic) {
         return denied(format!(
             "{MODE} copies the records out of the cluster, and needs Read on {topic}."
         ));
     }
-    check_mode(image, config, topic, &after).map(|()| records)
+    check_mode(image, config, topic, &after)?;
+    Ok(records)
 }
 
-/// Checks the settings of a topic that is created. Nobody's right to its tags has been checked.
+/// Checks the table settings of a new topic. It cannot unmask tags, because the creator's
+/// permissions for tags have not been checked.
 pub(crate) fn check_new(
     image: &Image,
     config: &Config,
@@ -116,7 +134,8 @@ pub(crate) fn check_new(
     check_mode(image, config, topic, settings)
 }
 
-/// Refuses to add partitions under a table of last values, which knows the order of records only within one.
+/// Refuses to add partitions under a table of last values, which knows the order of records only
+/// within a partition.
 pub(crate) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
     if tables::mode(image, topic) != Some(tables::Mode::Last) {
         return Ok(());
@@ -125,6 +144,7 @@ pub(crate) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::PolicyViolation, why))
 }
 
+/// Checks that a topic whose `settings` ask for a table can have one.
 fn check_mode(
     image: &Image,
     config: &Config,
@@ -135,7 +155,9 @@ fn check_mode(
         return Ok(());
     } else if topic.starts_with("__") || topic == config.schema_registry_topic() {
         "it is an internal topic.".to_owned()
-    } else if LogConfig::new(config, settings).is_ok_and(|it| it.encryption_key.is_some()) {
+    } else if LogConfig::new(config, settings)
+        .is_ok_and(|log_config| log_config.encryption_key.is_some())
+    {
         "it is encrypted, and a table would have its records in clear.".to_owned()
     } else if let Some(id) = support::TABLES.broker_without(image) {
         format!("broker {id} runs {}.", support::TABLES.lacked_by)

@@ -9,31 +9,36 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
 
 /// The partitions of the tenants during one request, whose earlier topics are not in the image yet.
-pub(crate) struct Room {
+pub(crate) struct TenantUsage {
     limits: Vec<Tenant>,
+    /// The number of partitions by tenant prefix, for the tenants that the request has touched.
     used: BTreeMap<String, u64>,
 }
 
-impl Room {
-    pub(crate) fn of(image: &Image) -> Self {
+impl TenantUsage {
+    pub(crate) fn new(image: &Image) -> Self {
         Self { limits: tenants::limits(image), used: BTreeMap::new() }
     }
 
-    /// Returns the records that add partitions to `topic`, if each tenant with its prefix has room for them.
+    /// Counts the partitions that `records` add to `topic`, and returns the records unchanged.
+    /// Fails, and counts nothing, if a tenant whose prefix the topic has would exceed its limit.
     pub(crate) fn admit(
         &mut self,
         image: &Image,
         topic: &str,
         records: Vec<VersionedRecord>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let added =
-            records.iter().filter(|it| matches!(it.0, MetadataRecord::Partition(_))).count() as u64;
+        let added = records
+            .iter()
+            .filter(|(record, _)| matches!(record, MetadataRecord::Partition(_)))
+            .count() as u64;
+
         let mut after = Vec::new();
         for Tenant { prefix, partitions_max, .. } in &self.limits {
-            let Some(limit) = partitions_max.filter(|_| added > 0 && topic.starts_with(prefix))
-            else {
+            let Some(limit) = *partitions_max else { continue };
+            if added == 0 || !topic.starts_with(prefix) {
                 continue;
-            };
+            }
             let used = *self
                 .used
                 .entry(prefix.clone())

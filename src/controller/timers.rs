@@ -78,6 +78,7 @@ impl Timers {
     }
 }
 
+/// Whether `timer` is due. If so, moves it to one interval after `now`.
 fn take(timer: &mut Option<Millis>, interval_ms: Option<Millis>, now: Millis) -> bool {
     let due = timer.is_some_and(|at| at <= now);
     if due {

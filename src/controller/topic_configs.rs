@@ -21,19 +21,23 @@ use vltava_raft::events::VersionedRecord;
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 
-/// The topic that the records of one resource change, with its settings before and after; none unless they change a key
-/// that `is_meant`.
+/// Returns the topic whose settings `records` change, with its settings before and after. `records`
+/// belong to one resource. Returns `None` unless they change a key that `is_relevant` accepts.
 pub(crate) fn topic_change<'a>(
     image: &Image,
     records: &'a [VersionedRecord],
-    is_meant: fn(&str) -> bool,
+    is_relevant: fn(&str) -> bool,
 ) -> Option<(&'a String, ConfigMap, ConfigMap)> {
     let changes = records.iter().filter_map(|(record, _)| match record {
-        MetadataRecord::Config(it) if it.resource_type == ResourceType::TOPIC.0 => Some(it),
+        MetadataRecord::Config(config) if config.resource_type == ResourceType::TOPIC.0 => {
+            Some(config)
+        }
         _ => None,
     });
-    let topic = &changes.clone().find(|change| is_meant(&change.name))?.resource_name;
-    let before = image.configs.topic(topic).map(|it| ConfigMap::clone(it)).unwrap_or_default();
+    let topic = &changes.clone().find(|change| is_relevant(&change.name))?.resource_name;
+
+    let before =
+        image.configs.topic(topic).map(|settings| ConfigMap::clone(settings)).unwrap_or_default();
     let mut after = before.clone();
     for change in changes {
         after.remove(&change.name);
@@ -60,14 +64,15 @@ impl Machine {
             let why = "An internal topic cannot have diskless.enable=true.";
             return Err(ApiError::new(ErrorCode::InvalidConfig, why));
         }
-        let record = |(name, value): (&String, &String)| ConfigRecord {
+
+        let records = overrides.iter().map(|(name, value)| ConfigRecord {
             resource_type: ResourceType::TOPIC.0,
             resource_name: topic.to_owned(),
             name: name.clone(),
             value: Some(value.clone()),
             ..Default::default()
-        };
-        Ok(overrides.iter().map(|pair| (MetadataRecord::Config(record(pair)), 0)).collect())
+        });
+        Ok(records.map(|record| (MetadataRecord::Config(record), 0)).collect())
     }
 
     /// A topic's value of a setting: its own, or the brokers'.
@@ -85,16 +90,18 @@ impl Machine {
         &self,
         overrides: &BTreeMap<String, String>,
     ) -> Vec<CreatableTopicConfigs> {
-        // Unlike in DescribeConfigs, values appear as they were written.
-        let entry = |entry: describe::Entry| CreatableTopicConfigs {
-            value: overrides.get(&entry.name).cloned().or(entry.value),
-            name: entry.name,
-            read_only: entry.read_only,
-            config_source: entry.source.code(),
-            is_sensitive: entry.sensitive,
-            ..Default::default()
-        };
-        describe::describe_topic(&self.config, overrides).into_iter().map(entry).collect()
+        describe::describe_topic(&self.config, overrides)
+            .into_iter()
+            .map(|entry| CreatableTopicConfigs {
+                // Unlike in DescribeConfigs, values appear as they were written.
+                value: overrides.get(&entry.name).cloned().or(entry.value),
+                name: entry.name,
+                read_only: entry.read_only,
+                config_source: entry.source.code(),
+                is_sensitive: entry.sensitive,
+                ..Default::default()
+            })
+            .collect()
     }
 
     /// The rules for a change of `partition`.

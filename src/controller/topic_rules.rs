@@ -1,5 +1,5 @@
-//! Holds topics to the rules `topic.rule.*`. Each function takes the state and one change, and judges the topic that
-//! would result. Brokers call them too while the active controller is one of Kafka.
+//! Enforces the rules `topic.rule.*`. Each function takes the state and one change, and checks the
+//! topic that would result. Brokers call them too while the active controller runs Kafka.
 //!
 //! A new topic must meet every rule. A change must not break a rule that the topic has met, so a topic that is older
 //! than a rule can still be repaired, moved and throttled.
@@ -30,27 +30,32 @@ fn is_internal(config: &Config, name: &str) -> bool {
         || name == config.audit_log_topic()
 }
 
+/// The rules that apply to the topic `name`; `None` if there are none, or the topic is internal.
 fn rules_for(config: &Config, name: &str) -> Option<TopicRules> {
-    TopicRules::of(config).filter(|_| !is_internal(config, name))
+    let rules = TopicRules::of(config)?;
+    if is_internal(config, name) { None } else { Some(rules) }
 }
 
-fn refuse(topic: &str, rule: Option<&Rule>) -> Checked {
-    let text = |rule| format!("Topic '{topic}' would break the rule {rule}");
-    rule.map_or(Ok(()), |rule| Err(ApiError::new(ErrorCode::PolicyViolation, text(rule))))
+/// Fails if there is a `broken` rule.
+fn refuse_if_broken(topic: &str, broken: Option<&Rule>) -> Checked {
+    let Some(rule) = broken else { return Ok(()) };
+    let text = format!("Topic '{topic}' would break the rule {rule}");
+    Err(ApiError::new(ErrorCode::PolicyViolation, text))
 }
 
 /// The number of replicas that a partition has when its reassignment is over.
-fn replicas_of(partition: &PartitionRegistration) -> usize {
+fn final_replica_count(partition: &PartitionRegistration) -> usize {
     partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count()
 }
 
-fn stored(image: &Image, kind: ResourceType, name: &str) -> Settings {
+fn stored_settings(image: &Image, kind: ResourceType, name: &str) -> Settings {
     image.configs.get(kind, name).map(|settings| (**settings).clone()).unwrap_or_default()
 }
 
 /// The topic as rules see it: once for each number of replicas that its partitions have.
 fn views<'a>(topic: &'a TopicImage, settings: &'a Settings) -> impl Iterator<Item = Topic<'a>> {
-    let counts: BTreeSet<_> = topic.partitions.iter().map(|(_, one)| replicas_of(one)).collect();
+    let counts: BTreeSet<_> =
+        topic.partitions.iter().map(|(_, partition)| final_replica_count(partition)).collect();
     let name = &*topic.name;
     let partitions = topic.partitions.len();
     counts.into_iter().map(move |replicas| Topic { name, partitions, replicas, settings })
@@ -59,7 +64,7 @@ fn views<'a>(topic: &'a TopicImage, settings: &'a Settings) -> impl Iterator<Ite
 /// Checks a new topic.
 pub fn check_new_topic(config: &Config, topic: Topic<'_>) -> Checked {
     let Some(rules) = rules_for(config, topic.name) else { return Ok(()) };
-    refuse(topic.name, rules.broken_by(topic))
+    refuse_if_broken(topic.name, rules.broken_by(topic))
 }
 
 /// Checks that a topic may grow to `count` partitions.
@@ -68,14 +73,15 @@ pub fn check_partition_count(image: &Image, config: &Config, name: &str, count: 
         return Ok(());
     };
     let partitions = usize::try_from(count).unwrap_or(0).max(topic.partitions.len());
-    let settings = stored(image, ResourceType::TOPIC, name);
+    let settings = stored_settings(image, ResourceType::TOPIC, name);
     let broken = views(topic, &settings)
         .find_map(|before| rules.newly_broken(&rules, before, Topic { partitions, ..before }));
-    refuse(name, broken)
+    refuse_if_broken(name, broken)
 }
 
-/// Checks the reassignment of a partition to `target`, or without one its cancellation. One that keeps the number of
-/// replicas always passes, and so does a cancellation that lowers it.
+/// Checks the reassignment of partition `index` of the topic `name` to `target`, or its
+/// cancellation if `target` is `None`. A reassignment that keeps the number of replicas always
+/// passes, and so does a cancellation that lowers it.
 pub fn check_reassignment(
     image: &Image,
     config: &Config,
@@ -84,20 +90,21 @@ pub fn check_reassignment(
 ) -> Checked {
     let Some(topic) = image.topics.by_name(name) else { return Ok(()) };
     let Some(partition) = topic.partition(index) else { return Ok(()) };
-    let replicas = replicas_of(partition);
+    let replicas = final_replica_count(partition);
     // A cancellation keeps the replicas that an earlier, replaced reassignment has added.
     let kept = partition.replicas.iter().filter(|id| !partition.adding_replicas.contains(id));
     let count = target.map_or(kept.count().max(replicas), <[NodeId]>::len);
     if replicas == count {
         return Ok(());
     }
+
     let Some(rules) = rules_for(config, name) else { return Ok(()) };
-    let settings = &stored(image, ResourceType::TOPIC, name);
+    let settings = &stored_settings(image, ResourceType::TOPIC, name);
     let before = Topic { name, partitions: topic.partitions.len(), replicas, settings };
-    refuse(name, rules.newly_broken(&rules, before, Topic { replicas: count, ..before }))
+    refuse_if_broken(name, rules.newly_broken(&rules, before, Topic { replicas: count, ..before }))
 }
 
-fn changed<'a>(
+fn apply_changes<'a>(
     mut settings: Settings,
     changes: impl IntoIterator<Item = &'a (String, Option<String>)>,
 ) -> Settings {
@@ -110,39 +117,49 @@ fn changed<'a>(
     settings
 }
 
-/// Checks new values of the settings of one resource; none deletes a setting. `may_sync_mirror`: see
-/// [`crate::requests::RequestContext::may_sync_mirror`].
+/// Checks `changes` of the settings of one resource, where a value of `None` deletes the setting.
+/// `may_sync_mirror`: see [`crate::requests::RequestContext::may_sync_mirror`].
 pub(crate) fn check_settings(
     image: &Image,
     config: &Config,
-    (kind, name): (ResourceType, &str),
+    kind: ResourceType,
+    name: &str,
     changes: &[(String, Option<String>)],
     may_sync_mirror: bool,
 ) -> Checked {
     if kind == ResourceType::BROKER {
         return check_brokers(image, config, name, changes);
     }
-    let topic = image.topics.by_name(name).filter(|_| kind == ResourceType::TOPIC);
-    let (Some(topic), Some(rules)) = (topic, rules_for(config, name)) else { return Ok(()) };
+    if kind != ResourceType::TOPIC {
+        return Ok(());
+    }
+    let Some(topic) = image.topics.by_name(name) else { return Ok(()) };
+    let Some(rules) = rules_for(config, name) else { return Ok(()) };
+
     // A mirror must follow its source: with a shorter retention, for example, it would lose records.
+    // So the mirrored settings count as if the topic had always had them.
     let is_mirrored = may_sync_mirror && mirrors::is_mirrored(image, name);
     let followed = changes
         .iter()
         .filter(|(key, _)| is_mirrored && keys::is_marked(TOPIC, key, Mark::Mirrored));
-    let former = changed(stored(image, kind, name), followed);
-    let settings = &changed(former.clone(), changes);
+    let former = apply_changes(stored_settings(image, kind, name), followed);
+    let settings = &apply_changes(former.clone(), changes);
     let broken = views(topic, &former)
         .find_map(|before| rules.newly_broken(&rules, before, Topic { settings, ..before }));
-    refuse(name, broken)
+    refuse_if_broken(name, broken)
 }
 
 /// Whether topics inherit this setting of brokers.
 fn is_inherited(setting: &str) -> bool {
-    TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name)).any(|it| it.name == setting)
+    TOPIC
+        .iter()
+        .flat_map(|key| keys::topic_synonyms(key.name))
+        .any(|synonym| synonym.name == setting)
 }
 
-/// Checks changes of brokers that come with those of other brokers or of topics. All are judged on the same state, so
-/// together they could break a rule that each one meets.
+/// Checks changes of broker settings that share a request with changes of other brokers or of
+/// topics. All are checked on the same state, so together they could break a rule that each alone
+/// meets.
 pub(crate) fn check_beside_others(
     config: &Config,
     changes: &[(String, Option<String>)],
@@ -156,17 +173,19 @@ pub(crate) fn check_beside_others(
     }
 }
 
-/// Checks changes for one broker, or without a name for all: the rules among them, and the topics that inherit others.
+/// Checks changes of the settings of the broker `name`, or of all brokers if `name` is empty. New
+/// rules must be valid, and a new default must not make a topic that inherits it break a rule.
 fn check_brokers(
     image: &Image,
     config: &Config,
     name: &str,
     changes: &[(String, Option<String>)],
 ) -> Checked {
-    for (setting, text) in changes.iter().filter_map(|(key, text)| Some((key, text.as_ref()?))) {
-        let lower = setting.to_ascii_lowercase();
-        if !topic_rules::is_rule(setting) && topic_rules::is_rule(&lower.replace("rules.", "rule."))
-        {
+    for (setting, text) in changes {
+        let Some(text) = text else { continue };
+        // Catch near misses such as `topic.rules.…`, which would be stored and ignored.
+        let corrected = setting.to_ascii_lowercase().replace("rules.", "rule.");
+        if !topic_rules::is_rule(setting) && topic_rules::is_rule(&corrected) {
             let why = format!(
                 "{setting} would have no effect: a rule begins with {}",
                 topic_rules::PREFIX
@@ -176,34 +195,44 @@ fn check_brokers(
         topic_rules::validate(setting, text, !name.is_empty())
             .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
     }
+
     if !changes.iter().any(|(key, _)| is_inherited(key)) || TopicRules::of(config).is_none() {
         return Ok(());
     }
     let rules_with = |settings: Settings| {
         let overlay = match name {
             "" => Overlay { default: settings, broker: Settings::new() },
-            _ => Overlay { default: stored(image, ResourceType::BROKER, ""), broker: settings },
+            _ => Overlay {
+                default: stored_settings(image, ResourceType::BROKER, ""),
+                broker: settings,
+            },
         };
         TopicRules::of(&config.with_overlay(overlay))
     };
-    let current = stored(image, ResourceType::BROKER, name);
+    let current = stored_settings(image, ResourceType::BROKER, name);
     let (Some(former), Some(rules)) =
-        (rules_with(current.clone()), rules_with(changed(current, changes)))
+        (rules_with(current.clone()), rules_with(apply_changes(current, changes)))
     else {
         return Ok(());
     };
     if rules.inherits_like(&former) {
         return Ok(());
     }
+
     let broker = name.parse::<NodeId>().ok();
-    let none = Settings::new();
+    let no_settings = Settings::new();
     for topic in image.topics.iter().filter(|topic| !is_internal(config, &topic.name)) {
-        if broker.is_some_and(|id| !topic.partitions.iter().any(|(_, one)| one.is_replica(id))) {
+        // One broker's default affects only the topics with a replica there.
+        if broker.is_some_and(|id| {
+            !topic.partitions.iter().any(|(_, partition)| partition.is_replica(id))
+        }) {
             continue;
         }
-        let settings = image.configs.topic(&topic.name).map_or(&none, |settings| &**settings);
-        let broken = views(topic, settings).find_map(|it| rules.newly_broken(&former, it, it));
-        refuse(&topic.name, broken)?;
+        let settings =
+            image.configs.topic(&topic.name).map_or(&no_settings, |settings| &**settings);
+        let broken =
+            views(topic, settings).find_map(|view| rules.newly_broken(&former, view, view));
+        refuse_if_broken(&topic.name, broken)?;
     }
     Ok(())
 }

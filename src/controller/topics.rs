@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::create_topics::{NewPartition, PARTITIONS_PER_REQUEST_MAX, all_fenced};
 use crate::machine::Machine;
-use crate::requests::{Decision, code_and_message, explained};
-use crate::tenants::Room;
+use crate::requests::{Decision, code_and_message, standard_message};
+use crate::tenants::TenantUsage;
 use crate::topic_rules::check_partition_count;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{TopicId, Uuid};
@@ -25,7 +25,7 @@ use vltava_raft::events::VersionedRecord;
 
 /// The topics in a request to delete, without duplicates.
 #[derive(Default)]
-struct Named {
+struct DeletionTargets {
     /// Topics that the request names once, by name.
     names: Vec<String>,
     /// Topics that the request names once, by id.
@@ -45,53 +45,52 @@ impl Machine {
         if !self.settings.delete_topic_enable {
             return Decision::reply(deletion_disabled(request, version));
         }
-        let Named { names, ids, results: mut responses } = named(request);
-        let mut doomed: BTreeMap<TopicId, String> = BTreeMap::new();
+
+        let DeletionTargets { names, ids, results: mut responses } = parse_targets(request);
+        let mut to_delete: BTreeMap<TopicId, String> = BTreeMap::new();
         for id in ids {
             match self.topic_by_id(id) {
                 Some(topic) => {
-                    doomed.insert(id, topic.name.to_string());
+                    to_delete.insert(id, topic.name.to_string());
                 }
-                None => responses.push(deleted(None, id, ErrorCode::UnknownTopicId)),
+                None => responses.push(deletion_result(None, id, ErrorCode::UnknownTopicId)),
             }
         }
         for name in names {
             let Some(id) = self.topic(&name).map(|topic| topic.id) else {
-                responses.push(deleted(Some(name), Uuid::ZERO, ErrorCode::UnknownTopicOrPartition));
+                responses.push(deletion_result(
+                    Some(name),
+                    Uuid::ZERO,
+                    ErrorCode::UnknownTopicOrPartition,
+                ));
                 continue;
             };
             // The request names the topic by id as well. As for a name that appears twice, nothing is deleted.
-            if doomed.remove(&id).is_some() {
+            if to_delete.remove(&id).is_some() {
                 let text = "The request has this topic twice, by name and by id.";
                 responses.push(invalid(Some(name), id, text));
             } else {
-                doomed.insert(id, name);
+                to_delete.insert(id, name);
             }
         }
+
         // Charge the mutation quota in topic id order. A topic is deleted or refused as a whole.
-        doomed.retain(|&id, name| {
+        to_delete.retain(|&id, name| {
             let partitions = self.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
-            let refusal = permits.charge(partitions).err();
-            responses.extend(refusal.iter().map(|error| DeletableTopicResult {
-                error_message: error.message.clone(),
-                ..deleted(Some(name.clone()), id, error.code)
-            }));
-            refusal.is_none()
+            let Err(error) = permits.charge(partitions) else { return true };
+            responses.push(DeletableTopicResult {
+                error_message: error.message,
+                ..deletion_result(Some(name.clone()), id, error.code)
+            });
+            false
         });
-        let records: Vec<VersionedRecord> = doomed
-            .keys()
-            .map(|&topic_id| {
-                (
-                    MetadataRecord::RemoveTopic(RemoveTopicRecord {
-                        topic_id,
-                        ..Default::default()
-                    }),
-                    0,
-                )
-            })
-            .collect();
-        responses
-            .extend(doomed.into_iter().map(|(id, name)| deleted(Some(name), id, ErrorCode::None)));
+
+        let mut records = Vec::with_capacity(to_delete.len());
+        for (topic_id, name) in to_delete {
+            let record = RemoveTopicRecord { topic_id, ..Default::default() };
+            records.push((MetadataRecord::RemoveTopic(record), 0));
+            responses.push(deletion_result(Some(name), topic_id, ErrorCode::None));
+        }
         Decision::atomic(records, DeleteTopicsResponse { responses, ..Default::default() })
     }
 
@@ -101,12 +100,14 @@ impl Machine {
         request: &CreatePartitionsRequest,
         permits: Permits<'_>,
     ) -> Decision<CreatePartitionsResponse> {
-        if self.additional_of(request) > PARTITIONS_PER_REQUEST_MAX {
+        if self.count_added_partitions(request) > PARTITIONS_PER_REQUEST_MAX {
             let text = "The request adds too many partitions at once.";
             let error = Err(ApiError::new(ErrorCode::PolicyViolation, text));
-            let results = request.topics.iter().map(|topic| grown(&topic.name, &error)).collect();
+            let results =
+                request.topics.iter().map(|topic| growth_result(&topic.name, &error)).collect();
             return Decision::reply(CreatePartitionsResponse { results, ..Default::default() });
         }
+
         let mut seen = BTreeSet::new();
         let duplicates: BTreeSet<&str> = request
             .topics
@@ -116,35 +117,45 @@ impl Machine {
             .collect();
         let duplicate = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
         let mut results: Vec<CreatePartitionsTopicResult> =
-            duplicates.iter().map(|name| grown(name, &Err(duplicate.clone()))).collect();
+            duplicates.iter().map(|name| growth_result(name, &Err(duplicate.clone()))).collect();
+
         let mut records = Vec::new();
-        let mut room = Room::of(self.image());
+        let mut tenant_usage = TenantUsage::new(self.image());
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
-            let allowed = crate::mirrors::check_growth(self.image(), &topic.name).and_then(|()| {
-                crate::tables::check_growth(self.image(), &topic.name)?;
-                check_partition_count(self.image(), &self.config, &topic.name, topic.count)
-            });
-            let result = allowed
+            let result = self
+                .check_growth(topic)
                 .and_then(|()| self.grow(topic, permits))
-                .and_then(|new| room.admit(self.image(), &topic.name, new))
+                .and_then(|new| tenant_usage.admit(self.image(), &topic.name, new))
                 .map(|new| records.extend(new));
-            results.push(grown(&topic.name, &result));
+            results.push(growth_result(&topic.name, &result));
         }
+
         if request.validate_only {
             records.clear();
         }
         Decision::atomic(records, CreatePartitionsResponse { results, ..Default::default() })
     }
 
-    /// An upper bound of the partitions that the request adds: some topics may be refused for other reasons.
-    fn additional_of(&self, request: &CreatePartitionsRequest) -> usize {
-        let count = |topic: &CreatePartitionsTopic| {
-            let wanted = usize::try_from(topic.count).unwrap_or(0);
-            let known = self.topic(&topic.name);
-            known.map_or(0, |known| wanted.saturating_sub(known.partitions.len()))
-        };
-        request.topics.iter().map(count).fold(0, usize::saturating_add)
+    /// Checks that no mirror, table or rule forbids a client to add partitions to the topic.
+    fn check_growth(&self, topic: &CreatePartitionsTopic) -> Result<(), ApiError> {
+        crate::mirrors::check_growth(self.image(), &topic.name)?;
+        crate::tables::check_growth(self.image(), &topic.name)?;
+        check_partition_count(self.image(), &self.config, &topic.name, topic.count)
+    }
+
+    /// An upper bound of the partitions that the request adds: some topics may be refused for other
+    /// reasons.
+    fn count_added_partitions(&self, request: &CreatePartitionsRequest) -> usize {
+        request
+            .topics
+            .iter()
+            .map(|topic| {
+                let wanted = usize::try_from(topic.count).unwrap_or(0);
+                let existing = self.topic(&topic.name);
+                existing.map_or(0, |existing| wanted.saturating_sub(existing.partitions.len()))
+            })
+            .fold(0, usize::saturating_add)
     }
 
     /// The records of one topic's new partitions. They get as many replicas as its first partition.
@@ -163,6 +174,7 @@ impl Machine {
             "the partition numbers of {} have a gap",
             topic.name
         );
+
         let additional = additional(topic, first)?;
         let partitions = match &topic.assignments {
             Some(assignments) => {
@@ -174,10 +186,13 @@ impl Machine {
             }
             None => self.grown_partitions(additional, factor)?,
         };
+
         // The quota comes last, so that a topic that is refused for another reason costs nothing.
         permits.charge(partitions.len())?;
-        let record = |(index, new)| self.partition_record(topic_id, index, new);
-        Ok((first..).zip(&partitions).map(record).collect())
+        Ok((first..)
+            .zip(&partitions)
+            .map(|(index, partition)| self.partition_record(topic_id, index, partition))
+            .collect())
     }
 
     fn grown_partitions(
@@ -206,6 +221,7 @@ fn additional(topic: &CreatePartitionsTopic, existing: i32) -> Result<usize, Api
             topic.name, topic.count
         ));
     }
+
     let additional = usize::try_from(topic.count - existing).unwrap_or(0);
     match &topic.assignments {
         Some(assignments) if assignments.len() != additional => {
@@ -219,7 +235,7 @@ fn additional(topic: &CreatePartitionsTopic, existing: i32) -> Result<usize, Api
     }
 }
 
-fn grown(name: &str, result: &Result<(), ApiError>) -> CreatePartitionsTopicResult {
+fn growth_result(name: &str, result: &Result<(), ApiError>) -> CreatePartitionsTopicResult {
     let (error_code, error_message) = code_and_message(result);
     CreatePartitionsTopicResult {
         name: name.to_owned(),
@@ -229,9 +245,10 @@ fn grown(name: &str, result: &Result<(), ApiError>) -> CreatePartitionsTopicResu
     }
 }
 
-/// Refuses topics that appear twice or are not clearly named, and returns the others.
-fn named(request: &DeleteTopicsRequest) -> Named {
-    let mut named = Named::default();
+/// Sorts the topics of a request into those named by name and by id. Topics that appear twice, or
+/// are not clearly named, get an error result instead.
+fn parse_targets(request: &DeleteTopicsRequest) -> DeletionTargets {
+    let mut targets = DeletionTargets::default();
     // Counted, so that a name that appears twice gets one error.
     let mut names: BTreeMap<&str, usize> = BTreeMap::new();
     let mut ids: BTreeMap<TopicId, usize> = BTreeMap::new();
@@ -241,7 +258,7 @@ fn named(request: &DeleteTopicsRequest) -> Named {
     for topic in &request.topics {
         match (&topic.name, topic.topic_id) {
             (None, Uuid::ZERO) => {
-                named.results.push(invalid(
+                targets.results.push(invalid(
                     None,
                     Uuid::ZERO,
                     "Neither topic name nor id were specified.",
@@ -251,14 +268,15 @@ fn named(request: &DeleteTopicsRequest) -> Named {
             (Some(name), Uuid::ZERO) => *names.entry(name).or_default() += 1,
             (Some(name), id) => {
                 let text = "Give a topic's name or its id, not both.";
-                named.results.push(invalid(Some(name.clone()), id, text));
+                targets.results.push(invalid(Some(name.clone()), id, text));
             }
         }
     }
+
     for (name, count) in names {
         match count {
-            1 => named.names.push(name.to_owned()),
-            _ => named.results.push(invalid(
+            1 => targets.names.push(name.to_owned()),
+            _ => targets.results.push(invalid(
                 Some(name.to_owned()),
                 Uuid::ZERO,
                 "Duplicate topic name.",
@@ -267,35 +285,46 @@ fn named(request: &DeleteTopicsRequest) -> Named {
     }
     for (id, count) in ids {
         match count {
-            1 => named.ids.push(id),
-            _ => named.results.push(invalid(None, id, "Duplicate topic id.")),
+            1 => targets.ids.push(id),
+            _ => targets.results.push(invalid(None, id, "Duplicate topic id.")),
         }
     }
-    named
+    targets
 }
 
 fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
     // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
     let code =
         if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
-    let by_name =
-        request.topic_names.iter().map(|name| deleted(Some(name.clone()), Uuid::ZERO, code));
-    let by_either =
-        request.topics.iter().map(|topic| deleted(topic.name.clone(), topic.topic_id, code));
+    let by_name = request
+        .topic_names
+        .iter()
+        .map(|name| deletion_result(Some(name.clone()), Uuid::ZERO, code));
+    let by_either = request
+        .topics
+        .iter()
+        .map(|topic| deletion_result(topic.name.clone(), topic.topic_id, code));
     DeleteTopicsResponse { responses: by_name.chain(by_either).collect(), ..Default::default() }
 }
 
-fn deleted(name: Option<String>, topic_id: TopicId, code: ErrorCode) -> DeletableTopicResult {
+fn deletion_result(
+    name: Option<String>,
+    topic_id: TopicId,
+    code: ErrorCode,
+) -> DeletableTopicResult {
     DeletableTopicResult {
         name,
         topic_id,
         error_code: code.code(),
-        error_message: explained(code),
+        error_message: standard_message(code),
         ..Default::default()
     }
 }
 
 fn invalid(name: Option<String>, topic_id: TopicId, text: &str) -> DeletableTopicResult {
     let error_message = Some(text.to_owned());
-    DeletableTopicResult { error_message, ..deleted(name, topic_id, ErrorCode::InvalidRequest) }
+    DeletableTopicResult {
+        error_message,
+        ..deletion_result(name, topic_id, ErrorCode::InvalidRequest)
+    }
 }

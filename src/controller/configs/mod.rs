@@ -27,19 +27,24 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
 };
 use vltava_raft::events::VersionedRecord;
 
-/// The result for one resource: error code, message, kind and name.
-type ResourceResult = (i16, Option<String>, i8, String);
+/// The outcome for one resource, in the fields that the responses of both APIs have.
+struct ResourceResult {
+    error_code: i16,
+    error_message: Option<String>,
+    resource_type: i8,
+    resource_name: String,
+}
 
 /// The sender of a change: see [`RequestContext`].
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct Requester<'a> {
     pub(crate) is_direct: bool,
     pub(crate) visible_tags: &'a [String],
     pub(crate) may_sync_mirror: bool,
 }
 
-impl<'a> Asker<'a> {
-    pub(crate) fn of(context: &'a RequestContext) -> Self {
+impl<'a> Requester<'a> {
+    pub(crate) fn from_context(context: &'a RequestContext) -> Self {
         Self {
             is_direct: context.is_direct,
             visible_tags: &context.visible_tags,
@@ -53,22 +58,32 @@ pub(crate) fn incremental_alter(
     image: &Image,
     config: &Config,
     request: &IncrementalAlterConfigsRequest,
-    asker: Asker<'_>,
+    requester: Requester<'_>,
 ) -> Decision<IncrementalAlterConfigsResponse> {
-    let resources = request.resources.iter();
-    let named = resources.map(|one| (one.resource_type, &*one.resource_name, &*one.configs));
-    let changes = |target: &Target<'_>, configs: &[_]| target.incremental(configs);
-    let (records, verdicts) =
-        decide_each(image, config, asker, named.collect(), request.validate_only, changes);
-    let answer =
-        |(error_code, error_message, resource_type, resource_name)| AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
+    let resources = request
+        .resources
+        .iter()
+        .map(|resource| (resource.resource_type, &*resource.resource_name, &*resource.configs))
+        .collect();
+    let (records, results) = decide_each(
+        image,
+        config,
+        requester,
+        resources,
+        request.validate_only,
+        |target, configs| target.incremental(configs),
+    );
+
+    let responses = results
+        .into_iter()
+        .map(|result| AlterConfigsResourceResponse {
+            error_code: result.error_code,
+            error_message: result.error_message,
+            resource_type: result.resource_type,
+            resource_name: result.resource_name,
             ..Default::default()
-        };
-    let responses = verdicts.into_iter().map(answer).collect();
+        })
+        .collect();
     Decision::atomic(records, IncrementalAlterConfigsResponse { responses, ..Default::default() })
 }
 
@@ -77,23 +92,32 @@ pub(crate) fn alter(
     image: &Image,
     config: &Config,
     request: &AlterConfigsRequest,
-    asker: Asker<'_>,
+    requester: Requester<'_>,
 ) -> Decision<AlterConfigsResponse> {
-    let resources = request.resources.iter();
-    let named = resources.map(|one| (one.resource_type, &*one.resource_name, &*one.configs));
-    let changes = |target: &Target<'_>, configs: &[_]| Ok(target.replacement(configs));
-    let (records, verdicts) =
-        decide_each(image, config, asker, named.collect(), request.validate_only, changes);
-    let answer = |(error_code, error_message, resource_type, resource_name)| {
-        alter_configs::AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
+    let resources = request
+        .resources
+        .iter()
+        .map(|resource| (resource.resource_type, &*resource.resource_name, &*resource.configs))
+        .collect();
+    let (records, results) = decide_each(
+        image,
+        config,
+        requester,
+        resources,
+        request.validate_only,
+        |target, configs| Ok(target.replacement(configs)),
+    );
+
+    let responses = results
+        .into_iter()
+        .map(|result| alter_configs::AlterConfigsResourceResponse {
+            error_code: result.error_code,
+            error_message: result.error_message,
+            resource_type: result.resource_type,
+            resource_name: result.resource_name,
             ..Default::default()
-        }
-    };
-    let responses = verdicts.into_iter().map(answer).collect();
+        })
+        .collect();
     Decision::atomic(records, AlterConfigsResponse { responses, ..Default::default() })
 }
 
@@ -117,56 +141,90 @@ pub fn check_replacement_rules(
     target.check_rules(&target.replacement(&resource.configs), false)
 }
 
-/// The result of each resource, and the records of those that succeed; no records if the request only validates.
+/// Decides on each of `resources`, given as type, name and the request's settings. `to_changes`
+/// computes the new values from those settings.
+///
+/// Returns the records of the resources that succeed, and the result of every resource. There are
+/// no records if the request only validates.
 fn decide_each<C>(
     image: &Image,
     config: &Config,
-    asker: Asker<'_>,
-    named: Vec<(i8, &str, &[C])>,
+    requester: Requester<'_>,
+    resources: Vec<(i8, &str, &[C])>,
     validate_only: bool,
-    changes: impl Fn(&Target<'_>, &[C]) -> Result<Changes, ApiError>,
+    to_changes: impl Fn(&Target<'_>, &[C]) -> Result<Changes, ApiError>,
 ) -> (Vec<VersionedRecord>, Vec<ResourceResult>) {
+    let mut occurrences: HashMap<(i8, &str), usize> = HashMap::with_capacity(resources.len());
+    for &(kind, name, _) in &resources {
+        *occurrences.entry((kind, name)).or_default() += 1;
+    }
+    // The settings of topics and brokers together decide whether a topic meets the rules.
+    let related_kinds = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
+    let has_related =
+        resources.iter().filter(|(kind, ..)| related_kinds.contains(kind)).count() > 1;
+
     let mut records = Vec::new();
-    let mut verdicts = Vec::with_capacity(named.len());
-    let mut times: HashMap<(i8, &str), usize> = HashMap::with_capacity(named.len());
-    for &(kind, name, _) in &named {
-        *times.entry((kind, name)).or_default() += 1;
-    }
-    let joined = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
-    let is_shared = named.iter().filter(|(kind, ..)| joined.contains(kind)).count() > 1;
-    for &(kind, name, configs) in &named {
-        let target = Target::new(image, config, asker.is_direct, kind, name);
-        let result = match times[&(kind, name)] {
-            1 => changes(&target, configs)
-                .and_then(|changes| {
-                    let records = target.decide(changes.clone())?;
-                    if is_shared && kind == ResourceType::BROKER.0 {
-                        crate::topic_rules::check_beside_others(config, &changes)?;
-                    }
-                    target.check_rules(&changes, asker.may_sync_mirror).map(|()| records)
-                })
-                .and_then(|records| masks::check_change(image, config, asker.visible_tags, records))
-                .and_then(|records| {
-                    crate::tables::check_change(image, config, asker.visible_tags, records)
-                })
-                .and_then(|records| crate::support::check_change(image, records))
-                .and_then(|records| crate::mirrors::check_settings(image, records)),
-            _ => Err(invalid_request("Each resource must appear at most once.")),
+    let mut results = Vec::with_capacity(resources.len());
+    for &(kind, name, configs) in &resources {
+        let target = Target::new(image, config, requester.is_direct, kind, name);
+        let decided = if occurrences[&(kind, name)] == 1 {
+            let is_broker_beside_others = has_related && kind == ResourceType::BROKER.0;
+            to_changes(&target, configs).and_then(|changes| {
+                decide_resource(
+                    image,
+                    config,
+                    requester,
+                    &target,
+                    &changes,
+                    is_broker_beside_others,
+                )
+            })
+        } else {
+            Err(invalid_request("Each resource must appear at most once."))
         };
-        let (code, message) = code_and_message(&result.as_ref().map(|_| ()).map_err(Clone::clone));
-        records.extend(result.unwrap_or_default());
-        verdicts.push((code, message, kind, name.to_owned()));
+        let (error_code, error_message) =
+            code_and_message(&decided.map(|new_records| records.extend(new_records)));
+        results.push(ResourceResult {
+            error_code,
+            error_message,
+            resource_type: kind,
+            resource_name: name.to_owned(),
+        });
     }
+
+    // This check concerns the request as a whole, so it fails every resource that had succeeded.
     if let Err(error) = crate::undo::check_window(image, config.undo_window_ms(), &records) {
         let (code, message) = code_and_message(&Err(error));
-        for verdict in verdicts.iter_mut().filter(|verdict| verdict.0 == 0) {
-            verdict.0 = code;
-            verdict.1 = message.clone();
+        for result in results.iter_mut().filter(|result| result.error_code == 0) {
+            result.error_code = code;
+            result.error_message = message.clone();
         }
         records.clear();
     }
     if validate_only {
         records.clear();
     }
-    (records, verdicts)
+    (records, results)
+}
+
+/// Returns the records for the `changes` of one resource, if they pass the checks of its settings,
+/// of the rules for topics, and of each feature that depends on settings.
+fn decide_resource(
+    image: &Image,
+    config: &Config,
+    requester: Requester<'_>,
+    target: &Target<'_>,
+    changes: &Changes,
+    is_broker_beside_others: bool,
+) -> Result<Vec<VersionedRecord>, ApiError> {
+    let records = target.decide(changes.clone())?;
+    if is_broker_beside_others {
+        crate::topic_rules::check_beside_others(config, changes)?;
+    }
+    target.check_rules(changes, requester.may_sync_mirror)?;
+
+    let records = masks::check_change(image, config, requester.visible_tags, records)?;
+    let records = crate::tables::check_change(image, config, requester.visible_tags, records)?;
+    let records = crate::support::check_change(image, records)?;
+    crate::mirrors::check_settings(image, records)
 }

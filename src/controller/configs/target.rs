@@ -47,6 +47,7 @@ fn invalid_config(why: impl Into<String>) -> ApiError {
 pub(super) struct Target<'a> {
     image: &'a Image,
     config: &'a Config,
+    /// Whether the request came straight to the controller, so that no broker has validated it.
     is_direct: bool,
     kind: ResourceType,
     name: &'a str,
@@ -67,7 +68,8 @@ impl<'a> Target<'a> {
         Self { image, config, is_direct, kind, name, current }
     }
 
-    /// Applies the operations in the order of the request.
+    /// Computes the new values for the operations of IncrementalAlterConfigs: set, delete, append
+    /// and subtract.
     pub(super) fn incremental(&self, configs: &[AlterableConfig]) -> Result<Changes, ApiError> {
         let mut seen = BTreeSet::new();
         let mut changes = Vec::with_capacity(configs.len());
@@ -84,6 +86,7 @@ impl<'a> Target<'a> {
             if change.value.is_none() && operation != Operation::Delete {
                 return Err(invalid_request(format!("Null value not supported for : {key}")));
             }
+
             let owner = self.owner();
             if matches!(operation, Operation::Append | Operation::Subtract)
                 && !dynamic::is_list(owner, key)
@@ -94,6 +97,7 @@ impl<'a> Target<'a> {
                 );
                 return Err(invalid_config(why));
             }
+
             let current = self.current.get(key).map(String::as_str);
             let value = operation.apply(current, dynamic::default_list(owner, key), operand);
             changes.push((change.name.clone(), value));
@@ -101,19 +105,24 @@ impl<'a> Target<'a> {
         Ok(changes)
     }
 
-    /// Keeps only the named settings, and deletes all others of the resource. Safeguards stay unless they are named: a
-    /// client that does not know them must neither uncover fields, nor let deletions loose.
+    /// Computes the changes for AlterConfigs: sets the named settings, and deletes all others of
+    /// the resource. Safeguards stay unless they are named: a client that does not know them must
+    /// neither uncover masked fields, nor remove a protection against deletions.
     pub(super) fn replacement(&self, configs: &[alter_configs::AlterableConfig]) -> Changes {
         let named: BTreeMap<&str, Option<String>> =
             configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect_map();
-        let gone = self.current.keys().filter(|key| !named.contains_key(key.as_str()));
         let safeguards = [MASKED_TAGS, WINDOW, ORDERS, safety::PAUSED];
-        let gone = gone.filter(|key| {
-            !safeguards.contains(&key.as_str())
-                && !vltava_metadata::masks::DETAILS.contains(&key.as_str())
-        });
-        let gone: Vec<_> = gone.map(|key| (key.clone(), None)).collect();
-        named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(gone).collect()
+        let deletions: Vec<_> = self
+            .current
+            .keys()
+            .filter(|key| !named.contains_key(key.as_str()))
+            .filter(|key| {
+                !safeguards.contains(&key.as_str())
+                    && !vltava_metadata::masks::DETAILS.contains(&key.as_str())
+            })
+            .map(|key| (key.clone(), None))
+            .collect();
+        named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(deletions).collect()
     }
 
     fn owner(&self) -> Owner {
@@ -126,7 +135,7 @@ impl<'a> Target<'a> {
 
     /// The records of the changes, or the error that forbids them.
     pub(super) fn decide(&self, changes: Changes) -> Result<Vec<VersionedRecord>, ApiError> {
-        let after = self.after(&changes)?;
+        let after = self.settings_after(&changes)?;
         self.validate(&after)?;
         // As in Kafka, the resource's existence is checked after its settings; the order decides which error a client
         // gets if both fail.
@@ -140,51 +149,64 @@ impl<'a> Target<'a> {
         changes: &Changes,
         may_sync_mirror: bool,
     ) -> Result<(), ApiError> {
-        let resource = (self.kind, self.name);
         crate::topic_rules::check_settings(
             self.image,
             self.config,
-            resource,
+            self.kind,
+            self.name,
             changes,
             may_sync_mirror,
         )
     }
 
-    /// All settings after the changes.
-    fn after(&self, changes: &Changes) -> Result<Settings, ApiError> {
+    /// All settings of the resource after the changes. Fails for a change that is never allowed,
+    /// whatever the other settings are.
+    fn settings_after(&self, changes: &Changes) -> Result<Settings, ApiError> {
         let mut after = self.current.clone();
         after.retain(|key, _| self.is_known(key));
         for (key, value) in changes {
-            // Refuse reserved keys: they would change a topic or a mirror while bypassing its validation.
-            if self.kind == ResourceType::BROKER
-                && self.name.is_empty()
-                && own_settings::is_reserved(key)
-            {
-                return Err(invalid_config(format!(
-                    "{key} is reserved: only the controller may write it."
-                )));
+            if self.kind == ResourceType::BROKER {
+                self.check_broker_setting(key, value.as_ref())?;
             }
-            if self.has_elr() && key == MIN_INSYNC_REPLICAS && self.kind == ResourceType::BROKER {
-                self.check_min_insync_replicas(value.as_ref())?;
-            }
-            if key == CORDONED_LOG_DIRS && self.kind == ResourceType::BROKER {
-                self.check_can_cordon()?;
-                self.check_cordons(value.as_deref().unwrap_or_default())?;
-            }
-            if key == LOG_ENCRYPTION_KEY && self.kind == ResourceType::BROKER {
-                self.check_nothing_in_clear(value.as_deref().unwrap_or_default())?;
-            }
+
             match value {
                 Some(value) if value.len() > VALUE_BYTES_MAX => {
                     return Err(invalid_config(format!(
                         "A setting's value has at most {VALUE_BYTES_MAX} bytes."
                     )));
                 }
-                Some(value) => drop(after.insert(key.clone(), value.clone())),
-                None => drop(after.remove(key)),
+                Some(value) => {
+                    after.insert(key.clone(), value.clone());
+                }
+                None => {
+                    after.remove(key);
+                }
             }
         }
         Ok(after)
+    }
+
+    /// Checks the new `value` of a broker setting that has conditions of its own; `None` deletes
+    /// it.
+    fn check_broker_setting(&self, key: &str, value: Option<&String>) -> Result<(), ApiError> {
+        // Refuse reserved keys: they would change a topic or a mirror while bypassing its
+        // validation.
+        if self.name.is_empty() && own_settings::is_reserved(key) {
+            return Err(invalid_config(format!(
+                "{key} is reserved: only the controller may write it."
+            )));
+        }
+
+        let text = value.map_or("", String::as_str);
+        match key {
+            MIN_INSYNC_REPLICAS if self.has_elr() => self.check_min_insync_replicas(value),
+            CORDONED_LOG_DIRS => {
+                self.check_can_cordon()?;
+                self.check_cordons(text)
+            }
+            LOG_ENCRYPTION_KEY => self.check_nothing_in_clear(text),
+            _ => Ok(()),
+        }
     }
 
     /// Whether a stored setting still exists. An earlier Kafka may have written others, such as
@@ -199,6 +221,7 @@ impl<'a> Target<'a> {
         keys::find(table, key).is_some()
     }
 
+    /// The records of valid changes. `after` are all settings of the resource after them.
     fn records(&self, changes: Changes, after: &Settings) -> Vec<VersionedRecord> {
         let mut records = Vec::with_capacity(changes.len());
         let mut min_isr_changes = false;
@@ -211,6 +234,7 @@ impl<'a> Target<'a> {
             min_isr_changes |= key == MIN_INSYNC_REPLICAS && !is_same;
             records.push((MetadataRecord::Config(self.record(key, value)), 0));
         }
+
         if self.has_elr()
             && min_isr_changes
             && matches!(self.kind, ResourceType::TOPIC | ResourceType::BROKER)
@@ -233,17 +257,18 @@ impl<'a> Target<'a> {
             if self.kind == ResourceType::TOPIC && *topic.name != *self.name {
                 break;
             }
-            let isr_min = self.isr_min_of(&topic.name, after);
+            let isr_min = self.min_isr_after(&topic.name, after);
             let changes = topic
                 .registrations()
                 .filter_map(|(id, partition)| eligible::restore(id, partition, isr_min));
-            records.extend(changes.map(|one| (MetadataRecord::PartitionChange(one), version)));
+            records
+                .extend(changes.map(|change| (MetadataRecord::PartitionChange(change), version)));
         }
         records
     }
 
     /// `min.insync.replicas` of a topic after the change: its own setting, or that of all brokers.
-    fn isr_min_of(&self, topic: &str, after: &Settings) -> usize {
+    fn min_isr_after(&self, topic: &str, after: &Settings) -> usize {
         let changed = after.get(MIN_INSYNC_REPLICAS).map(String::as_str);
         let configs = &self.image.configs;
         let value = if self.kind == ResourceType::TOPIC {
@@ -289,15 +314,16 @@ impl<'a> Target<'a> {
         if master_key(name.trim()).is_none() || self.config.encrypts_copies() {
             return Ok(());
         }
-        let own = |topic: &str, key| self.image.configs.value(ResourceType::TOPIC, topic, key);
+        let topic_value =
+            |topic: &str, key| self.image.configs.value(ResourceType::TOPIC, topic, key);
         for (key, why) in
             [("remote.storage.enable", NOT_IN_CLEAR), (DISKLESS_ENABLE, DISKLESS_IN_CLEAR)]
         {
-            let found = self.image.topics.iter().find(|topic| {
-                own(&topic.name, key).is_some_and(is_true)
-                    && own(&topic.name, "encryption.key").is_none()
+            let exposed = self.image.topics.iter().find(|topic| {
+                topic_value(&topic.name, key).is_some_and(is_true)
+                    && topic_value(&topic.name, "encryption.key").is_none()
             });
-            if let Some(topic) = found {
+            if let Some(topic) = exposed {
                 let topic = &topic.name;
                 return Err(invalid_config(format!(
                     "{LOG_ENCRYPTION_KEY} would apply to {topic}. {why}"
@@ -321,15 +347,15 @@ impl<'a> Target<'a> {
     fn check_cordons(&self, wanted: &str) -> Result<(), ApiError> {
         let current = self.current.get(CORDONED_LOG_DIRS).map_or("", String::as_str);
         let current = parse_list(current);
-        if !self.is_direct || parse_list(wanted).iter().all(|one| current.contains(one)) {
+        if !self.is_direct || parse_list(wanted).iter().all(|dir| current.contains(dir)) {
             return Ok(());
         }
-        // The double space in the message is copied from Kafka.
         Err(invalid_config(
             "A controller can only take directories out of cordoned.log.dirs. Ask the broker to add one.",
         ))
     }
 
+    /// Validates the resource's name, and all its settings after the change.
     fn validate(&self, after: &Settings) -> Result<(), ApiError> {
         match self.kind {
             ResourceType::TOPIC if self.name.is_empty() => {

@@ -1,7 +1,8 @@
 //! Describes a decision for the cluster's history, before its records are applied. Pure.
 //!
-//! This file finds the cause and the changes of nodes. `changes` has what users ask for, `settings` hides secrets,
-//! and `partitions` sums up leaders and in-sync replicas. The actor records the events once the records are committed.
+//! This file finds the cause of a decision, and describes the changes of nodes. `changes` describes
+//! what users ask for, `settings` describes settings without their secrets, and `partitions` sums
+//! up leaders and in-sync replicas. The actor records the events once the records are committed.
 
 mod changes;
 mod partitions;
@@ -28,8 +29,9 @@ enum Cause {
 }
 
 impl Cause {
-    /// The event of something that was asked for. Its text lacks the subject.
-    fn sign(&self, event: Event) -> Event {
+    /// Puts the subject before the text of `event`, which lacks one: the user who asked, or else
+    /// "the cluster".
+    fn with_subject(&self, event: Event) -> Event {
         match self {
             Self::Asked(Some(user)) => event.by(user),
             _ => Event { text: format!("the cluster {}", event.text), ..event },
@@ -59,34 +61,43 @@ impl Machine {
         if matches!(records, [] | [(MetadataRecord::NoOp(_), _)]) {
             return Vec::new();
         }
-        let of_broker = records.iter().find_map(|(record, _)| match record {
+
+        let broker_cause = records.iter().find_map(|(record, _)| match record {
             MetadataRecord::BrokerRegistrationChange(change) => {
-                self.cause_in(change, asked.map(|(request, _)| request))
+                self.cause_from_broker_change(change, asked.map(|(request, _)| request))
             }
             _ => None,
         });
-        let cause = of_broker.unwrap_or_else(|| match asked {
-            Some((request, context)) => cause_of(request, context),
-            None => cause_of_timer(records),
+        let cause = broker_cause.unwrap_or_else(|| match asked {
+            Some((request, context)) => cause_from_request(request, context),
+            None => cause_from_timer(records),
         });
-        let mut events =
-            Vec::from_iter(changes::of(self.image(), records).into_iter().map(|it| cause.sign(it)));
+
+        let mut events: Vec<_> = changes::describe_records(self.image(), records)
+            .into_iter()
+            .map(|event| cause.with_subject(event))
+            .collect();
         events.extend(self.partition_events(records, &cause));
         events
     }
 
-    fn cause_in(
+    /// The cause that a change of a broker's registration shows, if any. `request` is `None` for a
+    /// timer.
+    fn cause_from_broker_change(
         &self,
         change: &BrokerRegistrationChangeRecord,
         request: Option<&ControllerRequest>,
     ) -> Option<Cause> {
-        let stops =
-            matches!(request, Some(ControllerRequest::BrokerHeartbeat(it)) if it.want_shut_down);
+        let wants_shut_down = match request {
+            Some(ControllerRequest::BrokerHeartbeat(heartbeat)) => heartbeat.want_shut_down,
+            _ => false,
+        };
         let id = change.broker_id;
+        // `fenced` is positive to fence the broker, and negative to unfence it.
         let (what, why) = match change.fenced {
-            // The beginning of its shutdown has told all.
-            1.. if stops && self.broker(id)?.in_controlled_shutdown => return None,
-            1.. if stops => ("began a controlled shutdown", None),
+            // The event for the beginning of its shutdown has already told this.
+            1.. if wants_shut_down && self.broker(id)?.in_controlled_shutdown => return None,
+            1.. if wants_shut_down => ("began a controlled shutdown", None),
             1.. if request.is_some() => ("was fenced", Some("it asked for that")),
             1.. if self.heartbeats.has_lost_link(id) => {
                 ("was fenced", Some("its connections to the controller ended"))
@@ -101,18 +112,21 @@ impl Machine {
     }
 }
 
-fn cause_of(request: &ControllerRequest, context: &RequestContext) -> Cause {
+/// The cause that the history gives for the changes of partitions that `request` leads to.
+fn cause_from_request(request: &ControllerRequest, context: &RequestContext) -> Cause {
     let (id, what) = match request {
         ControllerRequest::AlterPartition(_) => return Cause::Proposed,
-        ControllerRequest::BrokerRegistration(it) => (it.broker_id, "was started again"),
-        ControllerRequest::BrokerHeartbeat(it) if it.want_shut_down => (it.broker_id, "stopped"),
+        ControllerRequest::BrokerRegistration(request) => (request.broker_id, "was started again"),
+        ControllerRequest::BrokerHeartbeat(request) if request.want_shut_down => {
+            (request.broker_id, "stopped")
+        }
         ControllerRequest::BrokerHeartbeat(_) => {
             return Cause::Other("it had the best copy, and none was known to be complete".into());
         }
-        ControllerRequest::AssignReplicasToDirs(it) => {
-            let is_lost = it.directories.iter().any(|dir| dir.id == DIRECTORY_LOST);
+        ControllerRequest::AssignReplicasToDirs(request) => {
+            let is_lost = request.directories.iter().any(|dir| dir.id == DIRECTORY_LOST);
             (
-                it.broker_id,
+                request.broker_id,
                 if is_lost {
                     "could not use its replica"
                 } else {
@@ -125,20 +139,21 @@ fn cause_of(request: &ControllerRequest, context: &RequestContext) -> Cause {
     Cause::Other(format!("broker {id} {what}"))
 }
 
-fn cause_of_timer(records: &[VersionedRecord]) -> Cause {
+fn cause_from_timer(records: &[VersionedRecord]) -> Cause {
     let recovering = LeaderRecoveryState::Recovering.code();
-    let is_unclean = |(record, _): &VersionedRecord| match record {
-        MetadataRecord::PartitionChange(it) => it.leader_recovery_state == recovering,
+    let is_unclean = records.iter().any(|(record, _)| match record {
+        MetadataRecord::PartitionChange(change) => change.leader_recovery_state == recovering,
         _ => false,
-    };
-    Cause::Other(if records.iter().any(is_unclean) {
+    });
+    Cause::Other(if is_unclean {
         "unclean.leader.election.enable is on".to_owned()
     } else {
         "the controller's periodic check found a better leader".to_owned()
     })
 }
 
-/// The event of a controller that becomes active. `before` is the last one that it has followed.
+/// The event of controller `id` becoming active. `before` is the last active controller that it has
+/// followed.
 pub(crate) fn activation(id: NodeId, before: Option<NodeId>) -> Event {
     let why =
         before.map(|other| format!(", because controller {other} had stopped or did not answer"));

@@ -11,57 +11,68 @@ use vltava_protocol::types::{NONE, NodeId, TopicIdPartition};
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionChangeRecord};
 use vltava_raft::events::VersionedRecord;
 
-/// In the order in which they are told.
+/// What a change does to a partition. Events are recorded in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
+    /// A reassignment is under way.
     Moving,
+    /// This broker has left the in-sync set.
     Left(NodeId),
+    /// This broker has joined the in-sync set.
     Joined(NodeId),
+    /// The replicas have changed, and no reassignment is under way any more.
     Moved,
     NewLeader,
     UncleanLeader,
     NoLeader,
     LeaderAgain,
+    /// The in-sync set has fallen below `min.insync.replicas`.
     TooFew,
+    /// The in-sync set has reached `min.insync.replicas` again.
     Enough,
 }
 
-/// The partitions with one effect, and the brokers from which and to which something has gone.
+/// The partitions with one effect, and the brokers from which and to which their leadership or
+/// their replicas have gone.
 #[derive(Default)]
-struct Sum {
+struct EffectSummary {
     event: Event,
     from: BTreeSet<NodeId>,
     to: BTreeSet<NodeId>,
 }
 
 impl Machine {
+    /// One event for each effect that the partition changes in `records` have.
     pub(super) fn partition_events(
         &self,
         records: &[VersionedRecord],
         cause: &Cause,
     ) -> Vec<Event> {
-        let mut sums = BTreeMap::<Effect, Sum>::new();
+        let mut sums = BTreeMap::<Effect, EffectSummary>::new();
         if let Cause::Broker(id, ..) = cause {
             // The broker's own event, also if it has no partitions.
             sums.entry(Effect::Left(*id)).or_default();
         }
+
         for (record, _) in records {
             let MetadataRecord::PartitionChange(change) = record else { continue };
             let id = TopicIdPartition { topic_id: change.topic_id, partition: change.partition_id };
             let Some((topic, before)) = self.partition(id) else { continue };
             let isr_min = self.rules(&topic.name, before).isr_min;
-            effects(before, change, isr_min, &mut |effect, from, to| {
+            find_effects(before, change, isr_min, &mut |effect, from, to| {
                 let sum = sums.entry(effect).or_default();
                 sum.event.add_partition(&topic.name, id.partition);
                 sum.from.extend(from.iter().filter(|id| **id != NONE));
                 sum.to.extend(to.iter().filter(|id| **id != NONE));
             });
         }
-        sums.into_iter().map(|(effect, sum)| sum.tell(effect, cause)).collect()
+        sums.into_iter().map(|(effect, sum)| sum.into_event(effect, cause)).collect()
     }
 }
 
-fn effects(
+/// Calls `note` for each effect of `change` on the partition `before`, with the brokers from which
+/// and to which something moves.
+fn find_effects(
     before: &PartitionRegistration,
     change: &PartitionChangeRecord,
     isr_min: usize,
@@ -75,12 +86,13 @@ fn effects(
         || change.removing_replicas.is_some()
     {
         if adding.is_empty() && removing.is_empty() {
-            let gone = before.replicas.iter().filter(|id| !replicas.contains(id));
-            note(Effect::Moved, &Vec::from_iter(gone.copied()), replicas);
+            let removed = before.replicas.iter().filter(|id| !replicas.contains(id));
+            note(Effect::Moved, &Vec::from_iter(removed.copied()), replicas);
         } else {
             note(Effect::Moving, removing, adding);
         }
     }
+
     let leader = if change.leader == NO_LEADER_CHANGE { before.leader } else { change.leader };
     let effect = match (before.leader, leader) {
         _ if change.leader_recovery_state == LeaderRecoveryState::Recovering.code() => {
@@ -91,7 +103,10 @@ fn effects(
         (NONE, _) => Some(Effect::LeaderAgain),
         _ => Some(Effect::NewLeader),
     };
-    effect.into_iter().for_each(|effect| note(effect, &[before.leader], &[leader]));
+    if let Some(effect) = effect {
+        note(effect, &[before.leader], &[leader]);
+    }
+
     let Some(isr) = &change.isr else { return };
     for id in replicas {
         match (before.isr.contains(id), isr.contains(id)) {
@@ -100,16 +115,19 @@ fn effects(
             _ => {}
         }
     }
-    // The loss and the return of the leader say more.
-    match (before.isr.len() < isr_min, isr.len() < isr_min.min(replicas.len())) {
-        (false, true) if leader != NONE => note(Effect::TooFew, &[], &[]),
-        (true, false) if before.leader != NONE => note(Effect::Enough, &[], &[]),
-        _ => {}
+
+    // These are left out when the leader is lost or returns, because those events say more.
+    let was_below_min = before.isr.len() < isr_min;
+    let is_below_min = isr.len() < isr_min.min(replicas.len());
+    if !was_below_min && is_below_min && leader != NONE {
+        note(Effect::TooFew, &[], &[]);
+    } else if was_below_min && !is_below_min && before.leader != NONE {
+        note(Effect::Enough, &[], &[]);
     }
 }
 
 /// `broker 1`, `brokers 1, 2`.
-fn named(ids: &BTreeSet<NodeId>) -> String {
+fn format_brokers(ids: &BTreeSet<NodeId>) -> String {
     let list = Vec::from_iter(ids.iter().map(ToString::to_string)).join(", ");
     match ids.len() {
         0 => "no broker".to_owned(),
@@ -118,15 +136,18 @@ fn named(ids: &BTreeSet<NodeId>) -> String {
     }
 }
 
-impl Sum {
-    fn tell(self, effect: Effect, cause: &Cause) -> Event {
-        let [from, to] = [&self.from, &self.to].map(named);
+impl EffectSummary {
+    /// Words the event: as a user's action if a user has asked for the effect, and otherwise as a
+    /// fact with its reason.
+    fn into_event(self, effect: Effect, cause: &Cause) -> Event {
+        let [from, to] = [&self.from, &self.to].map(format_brokers);
         let why = cause.words();
         let mut event = Event { brokers: &self.from | &self.to, ..self.event };
         if let Effect::Left(id) | Effect::Joined(id) = effect {
             event.brokers.insert(id);
         }
-        let asked = match effect {
+
+        let as_action = match effect {
             Effect::Moving => Some((
                 Kind::Reassignment,
                 format!("began to add replicas on {to}, and to remove them from {from}"),
@@ -140,11 +161,12 @@ impl Sum {
             }
             _ => None,
         };
-        if let (Some((kind, text)), Cause::Asked(_)) = (asked, cause) {
-            return cause.sign(Event { kind, text, ..event });
+        if let (Some((kind, text)), Cause::Asked(_)) = (as_action, cause) {
+            return cause.with_subject(Event { kind, text, ..event });
         }
+
         let (kind, text) = match effect {
-            Effect::Left(id) => left(id, cause, !event.topics.is_empty()),
+            Effect::Left(id) => describe_leaving(id, cause, !event.topics.is_empty()),
             Effect::Joined(id) => {
                 (Kind::InSync, format!("broker {id} caught up, and joined the in-sync replicas"))
             }
@@ -172,7 +194,10 @@ impl Sum {
     }
 }
 
-fn left(id: NodeId, cause: &Cause, has_partitions: bool) -> (Kind, String) {
+/// The kind and text of the event in which broker `id` leaves in-sync sets. If the cause is
+/// something that happened to this broker, the event tells that too, even if the broker has no
+/// partitions.
+fn describe_leaving(id: NodeId, cause: &Cause, has_partitions: bool) -> (Kind, String) {
     let why = match cause {
         Cause::Broker(broker, what, why) if *broker == id => {
             let left = if has_partitions { " and left the in-sync replicas" } else { "" };

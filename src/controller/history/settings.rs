@@ -14,49 +14,60 @@ use vltava_protocol::mirrors::switch::Switch;
 use vltava_protocol::undo::{self, Act};
 use vltava_protocol::wire::stored::metadata::{ClientQuotaRecord, ConfigRecord};
 
-pub(super) fn of_config(image: &Image, record: &ConfigRecord) -> Option<Event> {
+/// The event of a changed setting; `None` if the history does not show the change.
+pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Event> {
     let ConfigRecord { resource_name: owner, name, .. } = record;
     let kind = ResourceType(record.resource_type);
     if kind == ResourceType::BROKER && own_settings::is_reserved(name) {
-        return of_own_entry(
+        return describe_own_entry(
             image,
             name,
             [image.configs.copies().get(name).cloned(), record.value.clone()],
         );
     }
+
     let values = [image.configs.value(kind, owner, name).map(str::to_owned), record.value.clone()];
     Some(match (kind, owner.parse()) {
         // Each reassignment sets such lists for its topics, and has an event of its own.
         _ if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") => {
             return None;
         }
-        (ResourceType::TOPIC, _) => changed(name, "", values, false)?.of_topic(owner),
-        (ResourceType::GROUP, _) => changed(name, "", values, false)?.of_group(owner),
+        (ResourceType::TOPIC, _) => describe_change(name, "", values, false)?.of_topic(owner),
+        (ResourceType::GROUP, _) => describe_change(name, "", values, false)?.of_group(owner),
         (ResourceType::BROKER, Ok(id)) => {
-            changed(name, &format!(" of node {id}"), values, is_secret_of_broker(name))?.of_node(id)
+            describe_change(name, &format!(" of node {id}"), values, is_secret_of_broker(name))?
+                .of_node(id)
         }
         (ResourceType::BROKER, _) => {
-            changed(name, " of all brokers", values, is_secret_of_broker(name))?
+            describe_change(name, " of all brokers", values, is_secret_of_broker(name))?
         }
-        _ => changed(name, &format!(" of the metrics subscription {owner}"), values, false)?,
+        _ => {
+            describe_change(name, &format!(" of the metrics subscription {owner}"), values, false)?
+        }
     })
 }
 
-/// Most of our entries in the metadata repeat a setting, or note the progress of some work.
-fn of_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Option<Event> {
-    if let (Some(table), [Some(_), None]) = (name.strip_prefix(TABLE), &values) {
+/// The event of a change of one of Vltava's own entries in the metadata, with its old and new
+/// value. Most entries have none: they repeat a setting, or note the progress of some work.
+fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Option<Event> {
+    if let Some(table) = name.strip_prefix(TABLE)
+        && let [Some(_), None] = &values
+    {
         return Some(Kind::Cluster.event(format!("dropped the table {table}")));
     }
-    if let (true, [None, Some(act)]) = (name.starts_with(UNDO), &values) {
+    if name.starts_with(UNDO)
+        && let [None, Some(act)] = &values
+    {
         let undo::Change::Restored(topic, _) = decode::<Act>(act).ok()?.change else { return None };
         return Some(
             Kind::Data.event("gave the topic the records that undo had kept").of_topic(&topic),
         );
     }
+
     match name.strip_prefix(MIRROR)?.split_once(':')? {
         ("link", rest) => {
             let (link, key) = rest.split_once(':')?;
-            changed(key, &format!(" of the link {link}"), values, link::is_secret(key))
+            describe_change(key, &format!(" of the link {link}"), values, link::is_secret(key))
         }
         ("switch", peer) => {
             let switch: Switch = decode(values[1].as_ref()?).ok()?;
@@ -72,29 +83,35 @@ fn of_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Optio
         }
         ("topic", id) => {
             let phases = values.map(|state| Some(Phase::of(&state?)?.name().to_owned()));
-            let event = changed("the state of the mirror", "", phases, false)?;
+            let event = describe_change("the state of the mirror", "", phases, false)?;
             Some(event.of_topic(image.topics.name(id.parse().ok()?)?))
         }
         _ => None,
     }
 }
 
-pub(super) fn of_quota(image: &Image, record: &ClientQuotaRecord) -> Option<Event> {
+pub(super) fn describe_quota(image: &Image, record: &ClientQuotaRecord) -> Option<Event> {
     let entity = QuotaEntity::from_iter(
-        record.entity.iter().map(|it| (it.entity_type.clone(), it.entity_name.clone())),
+        record.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())),
     );
-    let old = image.client_quotas.get(&entity).and_then(|all| all.get(&record.key).copied());
-    let values =
-        [old, (!record.remove).then_some(record.value)].map(|it| it.map(|it| it.to_string()));
+    let old = image.client_quotas.get(&entity).and_then(|quotas| quotas.get(&record.key).copied());
+    let new = (!record.remove).then_some(record.value);
+    let values = [old, new].map(|quota| quota.map(|value| value.to_string()));
     let parts = entity.iter().map(|(kind, name)| match name {
         Some(name) => format!("the {kind} {name}"),
         None => format!("each {kind}"),
     });
-    changed(&record.key, &format!(" of {}", Vec::from_iter(parts).join(" with ")), values, false)
+    describe_change(
+        &record.key,
+        &format!(" of {}", Vec::from_iter(parts).join(" with ")),
+        values,
+        false,
+    )
 }
 
-/// The event of an old and a new value; none if they are equal. `owner` follows the name in its text.
-pub(super) fn changed(
+/// The event of a setting whose `values` are the old and the new one; `None` if they are equal.
+/// `owner` follows the setting's name in the text, as in " of all brokers".
+pub(super) fn describe_change(
     name: &str,
     owner: &str,
     values: [Option<String>; 2],
@@ -112,9 +129,10 @@ pub(super) fn changed(
         }
     };
     let [old, new] = values.map(|value| value.map(hide));
-    let text = match [&old, &new]
-        .map(|value| value.as_deref().map(|it| if it.is_empty() { "\"\"" } else { it }))
-    {
+
+    let quoted = [&old, &new]
+        .map(|value| value.as_deref().map(|text| if text.is_empty() { "\"\"" } else { text }));
+    let text = match quoted {
         [Some(old), Some(new)] => format!("changed {name}{owner} from {old} to {new}"),
         [None, new] => format!("set {name}{owner} to {}", new?),
         [Some(old), None] => format!("removed {name}{owner}, which was {old}"),

@@ -438,7 +438,7 @@ impl goldenscript::Runner for Cluster {
                 let is_lost = number(&mut args, "lost", false)?;
                 let returns = number(&mut args, "returns", 0)?;
                 let links = BTreeMap::from([(id, Link { is_lost, returns })]);
-                self.machine.heartbeats.see_links(&links, self.now);
+                self.machine.heartbeats.update_links(&links, self.now);
                 Ok(String::new())
             }
             "describe" => Ok(self.describe()),

@@ -1,4 +1,5 @@
-//! Logs destructive acts, and stores them for `vltava undo` in the same batch. Pure.
+//! Logs *acts*: destructive changes, such as deleting a topic or ACLs, or lowering a retention.
+//! Stores them for `vltava undo`, in the same batch as the change itself. Pure.
 
 mod returning;
 
@@ -20,23 +21,25 @@ use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary;
 
-/// Acts whose window has ended go only beyond this number, so a wrong clock rarely removes any.
+/// Acts whose undo window has ended are removed only beyond this number, so a wrong clock rarely
+/// removes any.
 const OLD_ACTS_MAX: usize = 1_000;
-/// Beyond this number the oldest acts go even within their window.
+/// Beyond this number the oldest acts are removed even within their window.
 const ACTS_MAX: usize = 20_000;
 /// The longest value of a setting.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The time and the principal of a request.
-pub(crate) struct Stamp {
+pub(crate) struct RequestStamp {
     time: Millis,
     who: String,
     /// The id of the act that the request takes back.
     undoes: Option<String>,
 }
 
-impl Stamp {
-    /// The record of an act; none if it is too long even without its account.
+impl RequestStamp {
+    /// The record that stores an act under `key`. If the act is too long, its `account` is left
+    /// out. `None` if it is too long even then.
     fn record(
         &self,
         key: String,
@@ -50,12 +53,11 @@ impl Stamp {
             undoes: self.undoes.clone(),
             account,
         };
-        let fitting = |act: &Act| Some(encode(act)).filter(|value| value.len() <= VALUE_BYTES_MAX);
-        let value = fitting(&act).or_else(|| fitting(&Act { account: None, ..act }));
+        let value = encode_if_fits(&act).or_else(|| encode_if_fits(&Act { account: None, ..act }));
         if value.is_none() {
             tracing::warn!(key, "an act is too long for the metadata, and cannot be undone");
         }
-        Some(setting(key, Some(value?)))
+        Some(entry_record(key, Some(value?)))
     }
 
     /// The record that tells brokers with which records a new topic begins.
@@ -69,13 +71,18 @@ impl Stamp {
     }
 }
 
-fn setting(key: String, value: Option<String>) -> VersionedRecord {
+fn encode_if_fits(act: &Act) -> Option<String> {
+    let value = encode(act);
+    (value.len() <= VALUE_BYTES_MAX).then_some(value)
+}
+
+fn entry_record(key: String, value: Option<String>) -> VersionedRecord {
     (MetadataRecord::Config(own_settings::record(key, value)), 0)
 }
 
 impl Machine {
-    pub(crate) fn stamp(&self, context: &RequestContext, now: Millis) -> Stamp {
-        Stamp {
+    pub(crate) fn stamp(&self, context: &RequestContext, now: Millis) -> RequestStamp {
+        RequestStamp {
             time: now.saturating_add(self.wall_ahead_ms),
             who: context.principal.to_string(),
             undoes: None,
@@ -90,25 +97,31 @@ impl Machine {
         context: &RequestContext,
         now: Millis,
     ) -> Vec<VersionedRecord> {
-        let mut changes = changes(self.image(), records);
+        let mut changes = destructive_changes(self.image(), records);
         if changes.is_empty() {
             return Vec::new();
         }
+
         let undoes = match request {
             ControllerRequest::IncrementalAlterConfigs(request) => undoes(&request.unknown_tags),
             _ => None,
         };
-        let stamp = Stamp { undoes, ..self.stamp(context, now) };
+        let stamp = RequestStamp { undoes, ..self.stamp(context, now) };
         let window_ms = self.config.undo_window_ms();
-        changes.iter().for_each(|change| log(&stamp.who, change));
-        // A purge must know of a diskless topic even without a window: shared objects do not name their topics.
-        let is_diskless = |it: &Topic| it.obstacle == Some(Obstacle::Diskless);
+        for change in &changes {
+            log_change(&stamp.who, change);
+        }
+
+        // Without an undo window, acts are only logged. But a purge must know of a deleted diskless
+        // topic in any case: shared objects do not name their topics.
         changes.retain(|change| {
-            window_ms > 0 || matches!(change, Change::Topic(it) if is_diskless(it))
+            window_ms > 0
+                || matches!(change, Change::Topic(topic) if topic.obstacle == Some(Obstacle::Diskless))
         });
         if changes.is_empty() {
             return Vec::new();
         }
+
         let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
         for (number, change) in changes.into_iter().enumerate() {
             let numbered = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
@@ -124,43 +137,54 @@ impl Machine {
         acts
     }
 
-    fn remove_old_acts(&self, before: Millis) -> Vec<VersionedRecord> {
+    /// The records that remove the oldest acts: those from before `window_start` while there are
+    /// more than [`OLD_ACTS_MAX`], and any acts while there are more than [`ACTS_MAX`].
+    fn remove_old_acts(&self, window_start: Millis) -> Vec<VersionedRecord> {
         if self.image().configs.copies().len() <= OLD_ACTS_MAX {
             return Vec::new();
         }
+
+        // A topic that gave way to a restored one must still return under its new name, so its acts
+        // count as within the window.
         let displaced = undo::displaced(self.image());
-        let age = |act: Act| match act.change {
+        let effective_time = |act: Act| match act.change {
             Change::Topic(Topic { id, .. })
             | Change::Restored(_, Source { namesake: Some(id), .. })
                 if displaced.contains(&id) =>
             {
-                act.time.max(before)
+                act.time.max(window_start)
             }
             _ => act.time,
         };
-        let mut all: Vec<_> =
-            undo::acts(self.image(), "").map(|(key, act)| (age(act), key)).collect();
-        all.sort_unstable();
-        let beyond = |max| all.len().saturating_sub(max);
-        let old = all.partition_point(|(time, _)| *time < before).min(beyond(OLD_ACTS_MAX));
-        if beyond(ACTS_MAX) > old {
+
+        let mut acts: Vec<_> =
+            undo::acts(self.image(), "").map(|(key, act)| (effective_time(act), key)).collect();
+        acts.sort_unstable();
+
+        let expired = acts.partition_point(|(time, _)| *time < window_start);
+        let removable = expired.min(acts.len().saturating_sub(OLD_ACTS_MAX));
+        let excess = acts.len().saturating_sub(ACTS_MAX);
+        if excess > removable {
             tracing::warn!(
-                acts = beyond(ACTS_MAX) - old,
+                acts = excess - removable,
                 "the metadata has too many acts: the oldest can no longer be undone"
             );
         }
-        let gone = all.iter().take(old.max(beyond(ACTS_MAX)));
-        gone.map(|(_, key)| setting((*key).clone(), None)).collect()
+        acts.iter()
+            .take(removable.max(excess))
+            .map(|(_, key)| entry_record((*key).clone(), None))
+            .collect()
     }
 }
 
-/// Refuses a request that shortens the window while it changes a limit: the mistake would end its own remedy.
+/// Refuses a request that shortens the undo window and also tightens a retention. If the latter
+/// were a mistake, the same request would have taken away the time to undo it.
 pub(crate) fn check_window(
     image: &Image,
     window_ms: Millis,
     records: &[VersionedRecord],
 ) -> Result<(), ApiError> {
-    let shortens = |(record, _): &VersionedRecord| match record {
+    let shortens_window = |(record, _): &VersionedRecord| match record {
         MetadataRecord::Config(config) if config.name == WINDOW => {
             let before = image.configs.value(
                 ResourceType(config.resource_type),
@@ -173,7 +197,7 @@ pub(crate) fn check_window(
         }
         _ => false,
     };
-    if records.iter().any(shortens) && !changes(image, records).is_empty() {
+    if records.iter().any(shortens_window) && !destructive_changes(image, records).is_empty() {
         let text = format!(
             "This request shortens {WINDOW}, and changes a setting that deletes records. Send two requests."
         );
@@ -182,17 +206,21 @@ pub(crate) fn check_window(
     Ok(())
 }
 
-/// The destructive changes that `records` make to `image`.
-fn changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
+/// The destructive changes that `records` make to `image`: one for each deleted topic, one for each
+/// resource with tightened limits, and the removed ACLs in groups that fit into a setting's value.
+fn destructive_changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
     let mut changes = Vec::new();
     let mut limits = BTreeMap::<_, BTreeMap<_, _>>::new();
     let mut acls = Vec::new();
-    let mut bytes = 0;
+    let mut acl_bytes = 0;
     let mut created = BTreeSet::new();
     for (record, _) in records {
         match record {
-            // It may take the name of a topic that the same records delete.
-            MetadataRecord::Topic(topic) => created.extend([&topic.name]),
+            // A new topic may take the name of a topic that the same records delete. Its settings
+            // tighten nothing.
+            MetadataRecord::Topic(topic) => {
+                created.insert(&topic.name);
+            }
             MetadataRecord::Config(config) if created.contains(&config.resource_name) => {}
             MetadataRecord::RemoveTopic(removal) => {
                 let topic = image.topics.by_id(removal.topic_id);
@@ -200,11 +228,11 @@ fn changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
             }
             MetadataRecord::RemoveAccessControlEntry(removal) => {
                 let Some(acl) = image.acls.by_id().get(&removal.id) else { continue };
-                bytes += encode(&**acl).len();
+                acl_bytes += encode(&**acl).len();
                 acls.push(Acl::clone(acl));
-                if bytes > VALUE_BYTES_MAX / 2 {
+                if acl_bytes > VALUE_BYTES_MAX / 2 {
                     changes.push(Change::Acls(std::mem::take(&mut acls)));
-                    bytes = 0;
+                    acl_bytes = 0;
                 }
             }
             MetadataRecord::Config(config) => {
@@ -216,26 +244,33 @@ fn changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
             _ => {}
         }
     }
-    changes.extend((!acls.is_empty()).then_some(Change::Acls(acls)));
+
+    if !acls.is_empty() {
+        changes.push(Change::Acls(acls));
+    }
     changes.extend(limits.into_iter().map(|((resource_type, resource), values)| {
         Change::Limits(Limits { resource_type, resource: resource.clone(), values })
     }));
     changes
 }
 
-/// The earlier value of a setting, if the new one may delete more. Only the brokers know their defaults, so a change
-/// to or from a default counts.
+/// If the setting's new value may delete more records, returns its earlier value, which is
+/// `Some(None)` for the default. Only the brokers know their defaults, so a change to or from a
+/// default counts as tightening.
 fn tightened(image: &Image, config: &ConfigRecord) -> Option<Option<String>> {
     let kind = ResourceType(config.resource_type);
     let resource = &config.resource_name;
     let key = match kind {
-        ResourceType::TOPIC => image.topics.id(resource).map(|_| config.name.as_str())?,
+        ResourceType::TOPIC if image.topics.id(resource).is_some() => config.name.as_str(),
         ResourceType::BROKER => config.name.strip_prefix("log.")?,
         _ => return None,
     };
+
     let before = image.configs.value(kind, resource, &config.name);
     let after = config.value.as_deref();
+    // A negative limit means unlimited.
     let limit = |text: &str| u64::try_from(text.trim().parse().unwrap_or(0i64)).unwrap_or(u64::MAX);
+
     let is_harmless = match key {
         "retention.ms" | "retention.bytes" => {
             after.map_or(0, limit) >= before.map_or(u64::MAX, limit)
@@ -248,7 +283,8 @@ fn tightened(image: &Image, config: &ConfigRecord) -> Option<Option<String>> {
     (!is_harmless && before != after).then(|| before.map(str::to_owned))
 }
 
-fn log(who: &str, change: &Change) {
+/// Logs a destructive change, with the principal `who` that has asked for it.
+fn log_change(who: &str, change: &Change) {
     match change {
         Change::Topic(Topic { name, id, partitions, .. }) => {
             tracing::info!(who, topic = name, %id, partitions, "deleting a topic");
@@ -257,7 +293,7 @@ fn log(who: &str, change: &Change) {
             let kind = ResourceType(*resource_type).name();
             for (setting, (before, after)) in values {
                 let [before, after] =
-                    [before, after].map(|it| it.as_deref().unwrap_or("the default"));
+                    [before, after].map(|value| value.as_deref().unwrap_or("the default"));
                 tracing::info!(
                     who,
                     kind,

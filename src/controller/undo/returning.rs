@@ -1,6 +1,8 @@
-//! Checks the return of a topic: its records go to nobody who could not read them, and its namesake loses nothing.
+//! Checks the restoring of a topic by `vltava undo`. Its records must not become readable for
+//! anybody who could not read them before. And a *namesake*, an existing topic with the name of the
+//! restored one, must lose no records when it gives way.
 
-use super::Stamp;
+use super::RequestStamp;
 use crate::machine::Machine;
 use vltava_metadata::acls::PREFIXED;
 use vltava_metadata::configs::ConfigMap;
@@ -12,7 +14,7 @@ use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::json::decode;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, PartitionId, Uuid};
 use vltava_protocol::undo::{Account, Act, Change, Source, Topic};
-use vltava_security::vocabulary::{self, Operation};
+use vltava_security::vocabulary::{self, Operation, PermissionType};
 
 /// ACLs that were removed so shortly before a topic count as removed with it. Tools remove them in either order.
 const TOGETHER_MS: Millis = 10 * 60 * 1_000;
@@ -24,71 +26,88 @@ fn refuse(text: String) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
-/// The surroundings of a topic that is about to be deleted.
+/// What is noted about a topic that is about to be deleted, for later warnings: its ACLs, and the
+/// broker and directory that lead each partition of the offsets topic.
 pub(super) fn account(image: &Image, topic: &str) -> Account {
     let mut coordinators: Vec<(NodeId, Uuid, Vec<PartitionId>)> = Vec::new();
     let offsets = image.topics.by_name(OFFSETS_TOPIC);
     for (number, partition) in offsets.into_iter().flat_map(|topic| topic.partitions.iter()) {
         let Some(leader) = partition.leader() else { continue };
         let dir = partition.directory(leader).unwrap_or_default();
-        match coordinators.iter_mut().find(|known| (known.0, known.1) == (leader, dir)) {
+        let existing =
+            coordinators.iter_mut().find(|(id, known_dir, _)| (*id, *known_dir) == (leader, dir));
+        match existing {
             Some((.., numbers)) => numbers.push(number),
             None => coordinators.push((leader, dir, vec![number])),
         }
     }
-    Account { acls: acls_of(image, topic), coordinators }
+    Account { acls: topic_acls(image, topic), coordinators }
 }
 
 impl Machine {
-    /// If the settings of the new topic `name` ask for kept records, replaces them by those of the records' topic.
-    pub(crate) fn take_source(
+    /// If the `settings` of the new topic `name` ask for kept records, checks that these may be
+    /// restored, and returns where they come from. `settings` are then replaced by those of the
+    /// records' topic. Returns `None` for an ordinary new topic.
+    pub(crate) fn resolve_restore_source(
         &self,
         name: &str,
         settings: &mut ConfigMap,
-        stamp: &Stamp,
+        stamp: &RequestStamp,
     ) -> Result<Option<Source>, ApiError> {
         let Some(text) = settings.get(UNDO_SOURCE) else { return Ok(None) };
-        let mut source = decode::<Source>(text)
-            .ok()
-            .filter(|it| (1..i32::MAX / 2).contains(&it.epoch))
-            .filter(|_| text.len() <= Source::BYTES_MAX)
-            .ok_or_else(|| refuse(format!("{UNDO_SOURCE} cannot be read.")))?;
+        let mut source = match decode::<Source>(text) {
+            Ok(source)
+                if (1..i32::MAX / 2).contains(&source.epoch) && text.len() <= Source::BYTES_MAX =>
+            {
+                source
+            }
+            _ => return Err(refuse(format!("{UNDO_SOURCE} cannot be read."))),
+        };
+
+        // The records come from a deleted topic, or with `since` from the start of an existing one.
         let image = self.image();
         let (former, deletion) = match source.since {
             None => undo::deleted(image, source.topic_id).unzip(),
-            Some(_) => {
-                (image.topics.by_id(source.topic_id).map(|it| undo::describe(image, it)), None)
-            }
+            Some(_) => (
+                image.topics.by_id(source.topic_id).map(|topic| undo::describe(image, topic)),
+                None,
+            ),
         };
         let former = former
             .filter(|former| former.name == source.topic)
             .ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
+
+        // Refuse to restore the same records twice by accident. A sender whose broker lags may even
+        // take the restored topic for a namesake.
         let is_same = |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
-        // A sender whose broker lags may take the restored topic for a namesake.
         let present = image.topics.id(name).and_then(|id| undo::source(image, id));
-        let is_back = source.namesake_as.is_some() && present.is_some_and(|it| is_same(&it));
-        if is_back
-            || source
-                .times_restored
-                .is_some_and(|it| it < undo::sources(image).filter(is_same).count())
-        {
+        let is_own_namesake =
+            source.namesake_as.is_some() && present.is_some_and(|present| is_same(&present));
+        let was_restored_meanwhile = source
+            .times_restored
+            .is_some_and(|seen| seen < undo::sources(image).filter(is_same).count());
+        if is_own_namesake || was_restored_meanwhile {
             let text = "Another command has restored these records meanwhile.";
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, text));
         }
         if let Some(why) = self.obstacle(&former, name) {
             return Err(refuse(why));
         }
+
         source.namesake = None;
-        if let Some((namesake, new)) = self.topic(name).zip(source.namesake_as.as_deref()) {
-            self.check_giving_way(namesake, new)?;
+        if let Some((namesake, new_name)) = self.topic(name).zip(source.namesake_as.as_deref()) {
+            self.check_giving_way(namesake, new_name)?;
             source.namesake = Some(namesake.id);
         }
-        let warnings = deletion
-            .filter(|_| source.asks_warnings)
-            .map(|act| self.warnings(&act, &former, name, stamp));
-        if let Some(lines) = warnings.filter(|lines| !lines.is_empty()) {
-            return Err(ApiError::new(ErrorCode::PolicyViolation, lines.join("\n")));
+        if source.asks_warnings
+            && let Some(deletion) = deletion
+        {
+            let warnings = self.warnings(&deletion, &former, name, stamp);
+            if !warnings.is_empty() {
+                return Err(ApiError::new(ErrorCode::PolicyViolation, warnings.join("\n")));
+            }
         }
+
         *settings = former.settings;
         // Under another name the records would get a second table.
         settings.retain(|key, _| key != tables::MODE || name == former.name);
@@ -98,9 +117,10 @@ impl Machine {
         Ok(Some(source))
     }
 
-    /// Refuses unless all records of `namesake` can return under the name `new`.
+    /// Checks that the topic `namesake` can give way: all its records can return under the name
+    /// `new`.
     fn check_giving_way(&self, namesake: &TopicImage, new: &str) -> Result<(), ApiError> {
-        let mut brokers = namesake.partitions.iter().flat_map(|(_, it)| &it.replicas);
+        let mut brokers = namesake.partitions.iter().flat_map(|(_, partition)| &partition.replicas);
         let unable = brokers.find(|id| !support::UNDO.is_on_broker(self.image(), **id));
         let why = if self.config.undo_window_ms() == 0 {
             Some("undo.window.ms is 0.".to_owned())
@@ -110,12 +130,9 @@ impl Machine {
             let taken = self.check_name(new).err().map(|error| error.text().to_owned());
             taken.or_else(|| self.obstacle(&undo::describe(self.image(), namesake), new))
         };
-        why.map_or(Ok(()), |why| {
-            let name = &namesake.name;
-            Err(refuse(format!(
-                "A topic {name} exists, and its records cannot move to {new}. {why}"
-            )))
-        })
+        let Some(why) = why else { return Ok(()) };
+        let name = &namesake.name;
+        Err(refuse(format!("A topic {name} exists, and its records cannot move to {new}. {why}")))
     }
 
     /// The reason why the records of `former` must not return under the name `new`.
@@ -129,41 +146,48 @@ impl Machine {
                 "{old} has masked fields, which would be in clear under another name."
             ));
         }
-        let reader = self.new_reader(&acls_of(self.image(), old), new)?;
+        let reader = self.new_reader(&topic_acls(self.image(), old), new)?;
         Some(format!(
             "{reader} could read {new}, but not {old}: choose another name, or change the ACLs."
         ))
     }
 
-    /// The differences between the account of the `deletion` of `old`, and what it would get back as `new`.
-    fn warnings(&self, deletion: &Act, former: &Topic, new: &str, stamp: &Stamp) -> Vec<String> {
+    /// Warns of what has changed since the `deletion` of the topic `former`, and matters if it is
+    /// restored as `new`: its ACLs, the tags of its schemas, and the groups' offsets.
+    fn warnings(
+        &self,
+        deletion: &Act,
+        former: &Topic,
+        new: &str,
+        stamp: &RequestStamp,
+    ) -> Vec<String> {
         let image = self.image();
         let old = former.name.as_str();
         let account = deletion.account.as_ref();
-        let mut then = account.map_or_else(|| acls_of(image, old), |account| account.acls.clone());
+        let mut former_acls =
+            account.map_or_else(|| topic_acls(image, old), |account| account.acls.clone());
+
         for (_, act) in undo::acts(image, "acls") {
             if let Change::Acls(removed) = act.change
                 && act.time >= deletion.time.saturating_sub(TOGETHER_MS)
             {
-                then.extend(removed.into_iter().filter(|acl| applies(acl, old)));
+                former_acls.extend(removed.into_iter().filter(|acl| applies(acl, old)));
             }
         }
-        let mut lines = Vec::from_iter(self.new_reader(&then, new).map(|reader| {
+
+        let mut lines = Vec::from_iter(self.new_reader(&former_acls, new).map(|reader| {
             format!("{reader} could not read {old} before its deletion, and can read {new}: restore its ACLs first")
         }));
         let is_late = stamp.time.saturating_sub(deletion.time) > self.config.undo_window_ms();
         if is_late && masks::tags_in(&former.settings).next().is_some() {
             lines.push(format!("the window has ended, so the tags of {old} may have left the registry: check its schemas"));
         }
+
         for (broker, dir, numbers) in account.iter().flat_map(|account| &account.coordinators) {
-            let is_there = |number: &&PartitionId| {
-                let now = image
-                    .topics
-                    .partition(OFFSETS_TOPIC, **number)
-                    .filter(|it| it.is_replica(*broker) && image.cluster.broker(*broker).is_some());
-                now.is_some_and(|it| is_reserved(dir) || it.directory(*broker) == Some(*dir))
-            };
-            let moved = numbers.iter().filter(|number| !is_there(number)).count();
+            let moved = numbers
+                .iter()
+                .filter(|&&number| !is_still_on_disk(image, number, *broker, dir))
+                .count();
             if moved > 0 {
                 lines.push(format!(
                     "groups may lack their offsets: broker {broker} kept them, and {moved} partitions of {OFFSETS_TOPIC} have left its disk since"
@@ -173,12 +197,23 @@ impl Machine {
         lines
     }
 
+    /// A principal that may read the topic `new`, but could not read a topic with the ACLs `old`.
     fn new_reader(&self, old: &[Acl], new: &str) -> Option<String> {
         let is_open = self.config.allow_everyone_if_no_acl_found();
-        new_reader(old, &acls_of(self.image(), new), is_open).map(str::to_owned)
+        new_reader(old, &topic_acls(self.image(), new), is_open).map(str::to_owned)
     }
 }
 
+/// Whether partition `number` of the offsets topic still has a replica in directory `dir` of
+/// `broker`. A reserved `dir` was unknown, and matches any directory.
+fn is_still_on_disk(image: &Image, number: PartitionId, broker: NodeId, dir: &Uuid) -> bool {
+    let Some(partition) = image.topics.partition(OFFSETS_TOPIC, number) else { return false };
+    partition.is_replica(broker)
+        && image.cluster.broker(broker).is_some()
+        && (is_reserved(dir) || partition.directory(broker) == Some(*dir))
+}
+
+/// Whether the resource pattern of `acl` matches the topic.
 fn applies(acl: &Acl, topic: &str) -> bool {
     acl.resource_type == vocabulary::ResourceType::Topic.code()
         && match acl.pattern_type {
@@ -187,33 +222,55 @@ fn applies(acl: &Acl, topic: &str) -> bool {
         }
 }
 
-fn acls_of(image: &Image, topic: &str) -> Vec<Acl> {
-    let all = image.acls.by_id().values();
-    all.filter(|acl| applies(acl, topic)).map(|acl| Acl::clone(acl)).collect()
+fn topic_acls(image: &Image, topic: &str) -> Vec<Acl> {
+    image
+        .acls
+        .by_id()
+        .values()
+        .filter(|acl| applies(acl, topic))
+        .map(|acl| Acl::clone(acl))
+        .collect()
 }
 
-/// A principal that may read a topic with the ACLs `new`, but not one with the ACLs `old`.
+/// A principal that may read a topic with the ACLs `new`, but not a topic with the ACLs `old`.
+/// `is_open` is `allow.everyone.if.no.acl.found`.
 fn new_reader<'a>(old: &'a [Acl], new: &'a [Acl], is_open: bool) -> Option<&'a str> {
     if is_open && (old.is_empty() || new.is_empty()) {
         return (!old.is_empty()).then_some("Everybody");
     }
-    let reads =
-        |acl: &Acl| [Operation::Read.code(), Operation::All.code()].contains(&acl.operation);
-    let covers = |wide: &Acl, acl: &Acl| {
-        reads(wide)
-            && wide.permission_type == acl.permission_type
-            && [acl.principal.as_str(), "User:*"].contains(&wide.principal.as_str())
-            && [acl.host.as_str(), "*"].contains(&wide.host.as_str())
-    };
-    let unmatched = |these: &'a [Acl], permission: i8, others: &[Acl]| {
-        let mut these = these.iter().filter(|acl| reads(acl) && acl.permission_type == permission);
-        these.find(|acl| !others.iter().any(|wide| covers(wide, acl)))
-    };
-    let allow = 3;
-    let deny = 2;
-    let has_readers = unmatched(new, allow, &[]).is_some();
-    let denied = || unmatched(old, deny, new).filter(|_| has_readers);
-    unmatched(new, allow, old).or_else(denied).map(|acl| acl.principal.as_str())
+
+    let allow = PermissionType::Allow.code();
+    if let Some(new_grant) = find_uncovered(new, allow, old) {
+        return Some(&new_grant.principal);
+    }
+
+    // A lost denial matters only if somebody may read the new topic.
+    let has_readers = new.iter().any(|acl| is_about_reading(acl) && acl.permission_type == allow);
+    if !has_readers {
+        return None;
+    }
+    let lost_denial = find_uncovered(old, PermissionType::Deny.code(), new)?;
+    Some(&lost_denial.principal)
+}
+
+/// The first of `acls` that allows or denies reading, as `permission` says, and that no ACL in
+/// `others` covers.
+fn find_uncovered<'a>(acls: &'a [Acl], permission: i8, others: &[Acl]) -> Option<&'a Acl> {
+    acls.iter()
+        .filter(|acl| is_about_reading(acl) && acl.permission_type == permission)
+        .find(|acl| !others.iter().any(|other| covers_reading(other, acl)))
+}
+
+/// Whether `wide` allows or denies reading wherever `acl` does.
+fn covers_reading(wide: &Acl, acl: &Acl) -> bool {
+    is_about_reading(wide)
+        && wide.permission_type == acl.permission_type
+        && [acl.principal.as_str(), "User:*"].contains(&wide.principal.as_str())
+        && [acl.host.as_str(), "*"].contains(&wide.host.as_str())
+}
+
+fn is_about_reading(acl: &Acl) -> bool {
+    [Operation::Read.code(), Operation::All.code()].contains(&acl.operation)
 }
 
 #[cfg(test)]

@@ -70,10 +70,10 @@ impl Controller {
         };
         cluster.send(CreateTopicsRequest { topics: vec![topic], ..Default::default() }, 7);
         set_min_insync_replicas(&mut cluster, TOPIC.to_owned(), bounds.isr_min);
-        Self::of(cluster)
+        Self::from_cluster(cluster)
     }
 
-    fn of(cluster: Cluster) -> Self {
+    fn from_cluster(cluster: Cluster) -> Self {
         let machine = &cluster.machine;
         let id = partition_id(&cluster);
         let partition = machine.partition(id).expect("it is never deleted").1.clone();
@@ -124,7 +124,7 @@ impl Decisions {
             let Cluster { machine, now, .. } = &before.cluster;
             let mut cluster = Cluster { machine: machine.clone(), now: *now, log: Vec::new() };
             let answer = handle(&mut cluster, event);
-            let next = Rc::new(Controller::of(cluster));
+            let next = Rc::new(Controller::from_cluster(cluster));
             (Rc::clone(self.states.borrow_mut().entry(next.key()).or_insert(next)), answer)
         };
         let key = fingerprint(&(before.key(), event));

@@ -60,18 +60,18 @@ impl World {
     pub(super) fn possible(&self) -> Vec<Step> {
         let mut steps = Vec::with_capacity(64);
         for broker in &self.brokers {
-            self.of_controller(broker, &mut steps);
+            self.add_controller_steps(broker, &mut steps);
             match broker.view {
-                Some(_) => self.of_running(broker, &mut steps),
+                Some(_) => self.add_running_steps(broker, &mut steps),
                 None => self.starts(broker, &mut steps),
             }
         }
-        self.of_cluster(&mut steps);
+        self.add_cluster_steps(&mut steps);
         steps.retain(self.shared.bounds.allows);
         steps
     }
 
-    fn of_controller(&self, broker: &Broker, steps: &mut Vec<Step>) {
+    fn add_controller_steps(&self, broker: &Broker, steps: &mut Vec<Step>) {
         let id = broker.id;
         let partition = &self.controller.partition;
         let may_elect = partition.leader_epoch < self.shared.bounds.epochs;
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    fn of_running(&self, broker: &Broker, steps: &mut Vec<Step>) {
+    fn add_running_steps(&self, broker: &Broker, steps: &mut Vec<Step>) {
         let id = broker.id;
         let bounds = &self.shared.bounds;
         if self.is_behind(broker) {
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    fn of_cluster(&self, steps: &mut Vec<Step>) {
+    fn add_cluster_steps(&self, steps: &mut Vec<Step>) {
         let bounds = &self.shared.bounds;
         // It takes an epoch without a leader, and one with the best copy.
         let has_room = self.controller.partition.leader_epoch + 2 <= bounds.epochs;
