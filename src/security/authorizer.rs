@@ -9,7 +9,8 @@
 //!   delete or alter also allows to describe. One that allows to alter settings also allows to describe them. A denial
 //!   implies nothing else.
 //! * With `authorizer.groups.enable`, the ACLs of the caller's groups and roles apply too: see [`crate::groups`].
-//! * `Read` on a topic `/tags/…` shows masked fields. Only a pattern that begins so allows it, never the default.
+//! * `Read` on a topic `/tags/…` shows masked fields. Only a pattern that begins with `/tags/`
+//!   allows it, never the default.
 //! * One denial wins over all permissions.
 //! * If no ACL's pattern matches the resource, `allow.everyone.if.no.acl.found` decides. Otherwise everything that is
 //!   not allowed is denied.
@@ -60,8 +61,8 @@ pub struct Action<'a> {
 }
 
 impl Action<'_> {
-    /// Whether this asks for the right to masked fields.
-    fn is_of_tag(&self) -> bool {
+    /// Whether this asks for the permission to see masked fields.
+    fn is_for_tag(&self) -> bool {
         self.operation == Operation::Read
             && self.resource_type == ResourceType::Topic
             && self.name.starts_with(TAGS)
@@ -104,7 +105,7 @@ impl fmt::Display for Rule<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SuperUser => f.write_str("SuperUser"),
-            Self::Acl(acl) => write!(f, "MatchingAcl(acl={})", Shown(acl)),
+            Self::Acl(acl) => write!(f, "MatchingAcl(acl={})", KafkaAclFormat(acl)),
             Self::DefaultAllow => f.write_str("DefaultAllow"),
             Self::DefaultDeny => f.write_str("DefaultDeny"),
             Self::NotReady => f.write_str("NotReady"),
@@ -114,9 +115,10 @@ impl fmt::Display for Rule<'_> {
     }
 }
 
-struct Shown<'a>(&'a Acl);
+/// Formats an ACL as Kafka's `StandardAcl` does.
+struct KafkaAclFormat<'a>(&'a Acl);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for KafkaAclFormat<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use crate::vocabulary::PatternType;
         let acl = self.0;
@@ -150,7 +152,9 @@ pub struct Authorizer {
 #[derive(Default)]
 struct Search<'a> {
     /// Whether only the ACLs of tags can allow the action.
-    is_of_tag: bool,
+    is_for_tag: bool,
+    /// Whether some pattern matches the resource, so that `allow.everyone.if.no.acl.found` does not
+    /// apply.
     covered: bool,
     allow: Option<&'a Acl>,
     deny: Option<&'a Acl>,
@@ -189,7 +193,8 @@ impl Authorizer {
         self.has_groups
     }
 
-    /// The groups and roles of a login; none if they do not count. Keep the result while the ACLs stay the same.
+    /// The groups and roles of a login; `None` if `authorizer.groups.enable` is off. Keep the
+    /// result while the ACLs stay the same.
     pub fn membership(&self, image: &Image, who: &Principal, host: &str) -> Option<Membership> {
         self.has_groups.then(|| Membership::new(&image.acls, who, host))
     }
@@ -210,12 +215,21 @@ impl Authorizer {
         if image.provenance.offset < 0 {
             return Rule::NotReady;
         }
-        let granted = who.membership.filter(|it| it.is_for(&image.acls)).map(|it| &it.granted);
+
+        // A login with a membership caches the ACLs that have allowed its frequent actions.
+        let granted = who
+            .membership
+            .filter(|membership| membership.is_for(&image.acls))
+            .map(|membership| &membership.granted);
         if let Some(acl) = granted.and_then(|granted| granted.get(action)) {
             return Rule::Acl(acl);
         }
+
         let rule = self.decide_by_acls(&image.acls, who, action);
-        if let (Some(granted), Rule::Acl(acl), true) = (granted, rule, rule.is_allowed()) {
+        if let Some(granted) = granted
+            && let Rule::Acl(acl) = rule
+            && rule.is_allowed()
+        {
             granted.add(action, acl);
         }
         rule
@@ -227,10 +241,11 @@ impl Authorizer {
         who: Subject<'_>,
         action: Action<'_>,
     ) -> Rule<'a> {
-        let is_of_tag = action.is_of_tag();
-        let mut search = Search { is_of_tag, covered: is_of_tag, ..Search::default() };
+        let is_for_tag = action.is_for_tag();
+        // The default never allows reading a tag, so a tag counts as covered from the start.
+        let mut search = Search { is_for_tag, covered: is_for_tag, ..Search::default() };
         if let Some(patterns) = acls.patterns(action.resource_type.code()) {
-            search.through(patterns, who, action);
+            search.check_matching_patterns(patterns, who, action);
         }
         match search {
             Search { deny: Some(acl), .. } | Search { allow: Some(acl), .. } => Rule::Acl(acl),
@@ -241,7 +256,8 @@ impl Authorizer {
         }
     }
 
-    /// Whether `who` may perform this operation on any resource of this kind.
+    /// Whether `who` may perform this operation on at least one resource of this kind: some ACL
+    /// allows it for a name or a prefix, and no denial covers all of that name or prefix.
     pub fn decide_by_resource_type(
         &self,
         image: &Image,
@@ -249,44 +265,42 @@ impl Authorizer {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        let patterns = image.acls.patterns(resource_type.code());
-        let Some(patterns) = patterns.filter(|_| image.provenance.offset >= 0) else {
-            return false;
-        };
-        let says = |rules: &Rules, permission: PermissionType| {
-            let concerned = |acl: &Acl| {
-                acl.permission_type == permission.code()
-                    && (acl.operation == operation.code() || acl.operation == Operation::All.code())
-            };
-            both(rules, who.principal).any(|acl| is_host(acl, who.host) && concerned(acl))
-                || who.membership.is_some_and(|it| it.find(rules, concerned).is_some())
-        };
-        let denied =
-            |rules: Option<&Rules>| rules.is_some_and(|rules| says(rules, PermissionType::Deny));
-        let everywhere = patterns.literal(WILDCARD);
-        if denied(everywhere) {
+        let Some(patterns) = image.acls.patterns(resource_type.code()) else { return false };
+        if image.provenance.offset < 0 {
+            // The ACLs are not loaded yet.
             return false;
         }
-        if everywhere.is_some_and(|rules| says(rules, PermissionType::Allow)) {
-            return true;
+        let denies = |rules: &Rules| has_acl(rules, who, operation, PermissionType::Deny);
+
+        // The wildcard pattern decides for all resources.
+        if let Some(wildcard) = patterns.literal(WILDCARD) {
+            if denies(wildcard) {
+                return false;
+            }
+            if has_acl(wildcard, who, operation, PermissionType::Allow) {
+                return true;
+            }
         }
-        let overruled =
-            |name: &str| patterns.prefixes_of(name).any(|rules| says(rules, PermissionType::Deny));
-        let is_granted = |acl: &Acl| {
-            acl.pattern_type == PREFIXED || !denied(patterns.literal(&acl.resource_name))
+
+        let is_denied = |acl: &Acl| {
+            let name = &acl.resource_name;
+            let is_denied_by_name =
+                acl.pattern_type != PREFIXED && patterns.literal(name).is_some_and(denies);
+            is_denied_by_name || patterns.prefixes_of(name).any(denies)
         };
-        let held = who.membership.into_iter().flat_map(Membership::principals);
-        let mut principals = [who.principal, WILDCARD_PRINCIPAL].into_iter().chain(held);
-        principals.any(|principal| {
-            let of =
-                |it: Operation| image.acls.of(principal, (it.code(), resource_type.code()), None);
-            of(operation).chain(of(Operation::All)).any(|(_, acl)| {
-                acl.permission_type == PermissionType::Allow.code()
-                    && is_host(acl, who.host)
-                    && is_granted(acl)
-                    && !overruled(&acl.resource_name)
-            })
-        })
+        let groups_and_roles = who.membership.into_iter().flat_map(Membership::principals);
+        for principal in [who.principal, WILDCARD_PRINCIPAL].into_iter().chain(groups_and_roles) {
+            for operation in [operation, Operation::All] {
+                let codes = (operation.code(), resource_type.code());
+                for (_, acl) in image.acls.of(principal, codes, None) {
+                    let allows = acl.permission_type == PermissionType::Allow.code();
+                    if allows && matches_host(acl, who.host) && !is_denied(acl) {
+                        return true;
+                    }
+                }
+            }
+        }
+        false
     }
 
     /// The operations that `who` may perform on a resource, as responses carry them.
@@ -297,37 +311,44 @@ impl Authorizer {
         resource_type: ResourceType,
         name: &str,
     ) -> i32 {
-        let may = |operation: &Operation| {
-            let action = Action { operation: *operation, resource_type, name };
-            self.decide(image, who, action).is_allowed()
-        };
-        bits(resource_type.operations().iter().copied().filter(may))
+        let allowed = resource_type.operations().iter().copied().filter(|&operation| {
+            self.decide(image, who, Action { operation, resource_type, name }).is_allowed()
+        });
+        bits(allowed)
     }
 }
 
 impl<'a> Search<'a> {
-    fn through(&mut self, patterns: &'a Patterns, who: Subject<'_>, action: Action<'_>) {
+    /// Searches the patterns that match the resource's name, until one denies the action: the name
+    /// itself, its prefixes, and the wildcard.
+    fn check_matching_patterns(
+        &mut self,
+        patterns: &'a Patterns,
+        who: Subject<'_>,
+        action: Action<'_>,
+    ) {
         if let Some(rules) = patterns.literal(action.name)
-            && self.look(rules, who, action)
+            && self.check_pattern(rules, who, action)
         {
             return;
         }
         // The matching prefixes borrow from the ACL patterns, not from the name that is looked up.
         let mut prefixes = patterns.prefixes_of(action.name);
-        if prefixes.any(|rules| self.look(rules, who, action)) {
+        if prefixes.any(|rules| self.check_pattern(rules, who, action)) {
             return;
         }
         if let Some(rules) = patterns.literal(WILDCARD) {
-            self.look(rules, who, action);
+            self.check_pattern(rules, who, action);
         }
     }
 
-    /// Considers the ACLs of one pattern. Returns true at a denial, which ends the search.
-    fn look(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
+    /// Considers the ACLs of one pattern: first those of the principal itself, then those of its
+    /// groups and roles. Returns `true` at a denial, which ends the search.
+    fn check_pattern(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
         self.covered = true;
         let allowed_before = self.allow;
-        for acl in both(rules, who.principal) {
-            if !is_host(acl, who.host) || !is_meant(acl, action.operation) {
+        for acl in acls_for_principal(rules, who.principal) {
+            if !matches_host(acl, who.host) || !covers_operation(acl, action.operation) {
                 continue;
             }
             if acl.permission_type == PermissionType::Allow.code() {
@@ -337,33 +358,54 @@ impl<'a> Search<'a> {
                 return true;
             }
         }
-        let is_wanted = |acl: &Acl| is_meant(acl, action.operation);
+
+        let is_wanted = |acl: &Acl| covers_operation(acl, action.operation);
         match who.membership.and_then(|membership| membership.find(rules, is_wanted)) {
             Some(acl) if acl.permission_type == PermissionType::Allow.code() => {
                 self.allow = self.allow.or(Some(acl));
             }
             denial => self.deny = denial,
         }
-        if self.is_of_tag && self.allow.is_some_and(|acl| !acl.is_of_tags()) {
+
+        // A pattern such as `*` matches a tag's name too, but must not reveal masked fields.
+        if self.is_for_tag && self.allow.is_some_and(|acl| !acl.is_of_tags()) {
             self.allow = allowed_before;
         }
         self.deny.is_some()
     }
 }
 
+/// Whether `rules` have an ACL with this `permission` for exactly this operation or for `ALL`,
+/// which applies to `who` directly or through a group or a role.
+fn has_acl(
+    rules: &Rules,
+    who: Subject<'_>,
+    operation: Operation,
+    permission: PermissionType,
+) -> bool {
+    let is_relevant = |acl: &Acl| {
+        acl.permission_type == permission.code()
+            && (acl.operation == operation.code() || acl.operation == Operation::All.code())
+    };
+    acls_for_principal(rules, who.principal)
+        .any(|acl| matches_host(acl, who.host) && is_relevant(acl))
+        || who.membership.is_some_and(|membership| membership.find(rules, is_relevant).is_some())
+}
+
 /// The ACLs of `principal` and those of the wildcard principal, in order.
-fn both<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> {
-    let own = rules.about(principal);
-    let all = rules.about(WILDCARD_PRINCIPAL);
+fn acls_for_principal<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> {
+    let for_principal = rules.about(principal);
+    let for_wildcard = rules.about(WILDCARD_PRINCIPAL);
     let (first, second) = match principal.cmp(WILDCARD_PRINCIPAL) {
-        std::cmp::Ordering::Less => (own, all),
-        std::cmp::Ordering::Equal => (own, &all[..0]),
-        std::cmp::Ordering::Greater => (all, own),
+        std::cmp::Ordering::Less => (for_principal, for_wildcard),
+        std::cmp::Ordering::Equal => (for_principal, &for_wildcard[..0]),
+        std::cmp::Ordering::Greater => (for_wildcard, for_principal),
     };
     first.iter().chain(second).map(|acl| &**acl)
 }
 
-pub(crate) fn is_host(acl: &Acl, host: &str) -> bool {
+/// Whether the ACL's host is `host`, the wildcard, or a range that contains `host`.
+pub(crate) fn matches_host(acl: &Acl, host: &str) -> bool {
     acl.host == WILDCARD || acl.host == host || (acl.host.contains('/') && is_in_range(acl, host))
 }
 
@@ -373,7 +415,7 @@ fn is_in_range(acl: &Acl, host: &str) -> bool {
 }
 
 /// Whether the ACL applies to `operation`, directly or by implication.
-fn is_meant(acl: &Acl, operation: Operation) -> bool {
+fn covers_operation(acl: &Acl, operation: Operation) -> bool {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     if acl.operation == operation.code() || acl.operation == All.code() {
         return true;
@@ -382,7 +424,9 @@ fn is_meant(acl: &Acl, operation: Operation) -> bool {
         return false;
     }
     match operation {
-        Describe => [Read, Write, Delete, Alter].iter().any(|one| one.code() == acl.operation),
+        Describe => {
+            [Read, Write, Delete, Alter].iter().any(|implying| implying.code() == acl.operation)
+        }
         DescribeConfigs => acl.operation == AlterConfigs.code(),
         _ => false,
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::listener::{ListenerSecurity, server_of};
+use crate::listener::{ListenerSecurity, load_tls_server};
 use crate::outbound::{Rehearsal, to_controllers};
 use vltava_config::{Config, keys};
 use vltava_network::sasl::{self, Mechanism};
@@ -12,7 +12,9 @@ use vltava_protocol::types::list_items;
 ///
 /// Errors: a message that says what is wrong, without any secret.
 pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
-    for listener in after.listeners().iter().filter(|one| one.security_protocol.has_sasl()) {
+    for listener in
+        after.listeners().iter().filter(|listener| listener.security_protocol.has_sasl())
+    {
         let name = listener.name.as_str();
         let enabled = after.of_listener(name, None, "sasl.enabled.mechanisms").unwrap_or_default();
         for mechanism in list_items(&enabled).filter_map(Mechanism::from_name) {
@@ -24,10 +26,8 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
             let Some(new) = new.filter(|new| old.as_ref() != Some(new)) else { continue };
             sasl::check_change(mechanism, old.as_deref(), &new, after.is_for_nodes(name)).map_err(
                 |why| {
-                    format!(
-                        "cannot change the {} users of listener {name}: {why}",
-                        mechanism.name()
-                    )
+                    let mechanism = mechanism.name();
+                    format!("cannot change the {mechanism} users of listener {name}: {why}")
                 },
             )?;
         }
@@ -35,9 +35,10 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses TLS settings that this broker would not put in force: stores that cannot be read, certificates for other
-/// names, and those with which nodes could not connect to each other. `open` has the security that each open listener
-/// uses now; its files may have changed since they were read. Blocks on disk I/O.
+/// Refuses TLS settings that this broker would not put in force: stores that cannot be read,
+/// certificates for other names, and certificates with which nodes could not connect to each other.
+/// `open` has the security that each open listener uses now; its files may have changed since they
+/// were read. Blocks on disk I/O.
 ///
 /// Errors: a message that says what is wrong, without any secret.
 pub fn check_certificates(
@@ -47,17 +48,20 @@ pub fn check_certificates(
 ) -> Result<(), String> {
     let refused =
         |name: &str, why| format!("cannot change the TLS settings of listener {name}: {why}");
-    let stays = |name: &str| after.listeners().iter().any(|listener| listener.name == name);
+
     for (name, security) in open {
         let Some(old) = &security.tls else { continue };
-        if stays(name) && has_other_tls(before, after, name) {
-            let checked = server_of(after, name)
+        let is_kept = after.listeners().iter().any(|listener| listener.name == *name);
+        if is_kept && has_changed_tls(before, after, name) {
+            let checked = load_tls_server(after, name)
                 .and_then(|new| new.map_or(Ok(()), |new| old.check_change(&new)));
             checked.map_err(|why| refused(name, why))?;
         }
     }
+
+    // The broker must also still be able to connect to the controllers.
     let controllers = after.controller_listener_name();
-    if has_other_tls(before, after, &controllers) {
+    if has_changed_tls(before, after, &controllers) {
         let checked =
             Rehearsal::new(before).renew(after).and_then(|()| to_controllers(after).map(drop));
         checked.map_err(|why| refused(&controllers, why))?;
@@ -65,9 +69,10 @@ pub fn check_certificates(
     Ok(())
 }
 
-fn has_other_tls(before: &Config, after: &Config, listener: &str) -> bool {
+/// Whether a dynamic `ssl.*` setting of `listener` differs between the two configurations.
+fn has_changed_tls(before: &Config, after: &Config, listener: &str) -> bool {
     let mut names =
-        [before, after].into_iter().flat_map(|one| one.dynamic_protection().into_keys());
+        [before, after].into_iter().flat_map(|config| config.dynamic_protection().into_keys());
     names.any(|name| {
         let key = keys::listener_key(&name).unwrap_or(&name);
         key.starts_with("ssl.")

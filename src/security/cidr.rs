@@ -6,15 +6,18 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     address: IpAddr,
+    /// The length of the prefix.
     bits: u32,
 }
 
 impl Range {
-    /// Reads a range. Bits behind the prefix are allowed, and have no meaning. The error has Kafka's words.
+    /// Parses a range. Bits behind the prefix are allowed, and have no meaning. The error texts are
+    /// Kafka's.
     pub fn parse(text: &str) -> Result<Self, String> {
         let malformed = |why: &str| format!("Could not parse [{text}]{why}");
         let (address, bits) =
             text.split_once('/').ok_or_else(|| malformed(" - missing prefix length"))?;
+
         if !address.contains(':') {
             let octets: Vec<u32> =
                 address.split('.').map(decimal::<3>).collect::<Option<_>>().unwrap_or_default();
@@ -22,13 +25,18 @@ impl Range {
             else {
                 return Err(malformed(""));
             };
-            let octets =
-                [within(octets[0])?, within(octets[1])?, within(octets[2])?, within(octets[3])?];
+            let octets = [
+                check_octet(octets[0])?,
+                check_octet(octets[1])?,
+                check_octet(octets[2])?,
+                check_octet(octets[3])?,
+            ];
             if bits > 32 {
                 return Err(format!("Value [{bits}] not in range [0,32]"));
             }
             return Ok(Self { address: Ipv4Addr::from(octets).into(), bits });
         }
+
         let bits = bits.parse().map_err(|_| malformed(" - invalid prefix length"))?;
         if bits > 128 {
             return Err(malformed(" - prefix length must be between 0 and 128"));
@@ -40,11 +48,11 @@ impl Range {
     /// Whether `address` is in the range.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.address, address) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros() >= self.bits
+            (IpAddr::V4(network), IpAddr::V4(other)) => {
+                (network.to_bits() ^ other.to_bits()).leading_zeros() >= self.bits
             }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros() >= self.bits
+            (IpAddr::V6(network), IpAddr::V6(other)) => {
+                (network.to_bits() ^ other.to_bits()).leading_zeros() >= self.bits
             }
             _ => false,
         }
@@ -54,10 +62,10 @@ impl Range {
 /// A number of at most `DIGITS` digits.
 fn decimal<const DIGITS: usize>(text: &str) -> Option<u32> {
     let is_number = text.len() <= DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| is_number)
+    if is_number { text.parse().ok() } else { None }
 }
 
-fn within(octet: u32) -> Result<u8, String> {
+fn check_octet(octet: u32) -> Result<u8, String> {
     u8::try_from(octet).map_err(|_| format!("Value [{octet}] not in range [0,255]"))
 }
 

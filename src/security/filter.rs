@@ -29,16 +29,20 @@ pub struct AclFilter {
 }
 
 impl AclFilter {
-    /// The ACLs that match, by their ids. A filter that names a principal, an operation and a kind of resource needs no
-    /// look at the others.
+    /// The ACLs that match, by their ids. If the filter names a principal, an operation and a kind
+    /// of resource, they are looked up in an index; otherwise all ACLs are scanned.
     pub fn find<'a>(&'a self, acls: &'a AclsImage) -> BTreeMap<Uuid, &'a Acl> {
         let is_exact = self.operation != Operation::Any && self.resource_type != ResourceType::Any;
         let matching =
             |(id, acl): (&Uuid, &'a Arc<Acl>)| self.matches(acl).then_some((*id, &**acl));
-        let Some(principal) = self.principal.as_deref().filter(|_| is_exact) else {
-            return acls.by_id().iter().filter_map(matching).collect();
+        let principal = match self.principal.as_deref() {
+            Some(principal) if is_exact => principal,
+            _ => return acls.by_id().iter().filter_map(matching).collect(),
         };
-        let name = self.name.as_deref().filter(|_| self.pattern_type != PatternType::Match);
+
+        // With `Match`, patterns with other names may match too.
+        let name =
+            if self.pattern_type == PatternType::Match { None } else { self.name.as_deref() };
         let codes = (self.operation.code(), self.resource_type.code());
         acls.of(principal, codes, name).filter_map(matching).collect()
     }

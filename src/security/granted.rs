@@ -1,4 +1,5 @@
-//! The permissions that one login has used, so that each further produce or fetch needs no search through the ACLs.
+//! Caches the permissions that one login has used, so that each further produce or fetch needs no
+//! search through the ACLs.
 //!
 //! It belongs to a [`Membership`](crate::groups::Membership), and so ends with any change of the ACLs or the groups.
 //! Entries are never replaced, so reading takes no lock. An action that finds no room is searched for each time.
@@ -27,29 +28,37 @@ type Slot = OnceLock<Box<Entry>>;
 #[derive(Default)]
 pub(crate) struct Granted(OnceLock<Box<[Slot]>>);
 
-/// The slots for an action. None for the rare ones: a list of all topics would take all room.
-fn places(action: Action<'_>) -> Option<impl Iterator<Item = usize> + use<>> {
+/// The slots in which an action may be cached. `None` for a rare action: a list of all topics would
+/// otherwise take all slots.
+fn slot_indexes(action: Action<'_>) -> Option<impl Iterator<Item = usize> + use<>> {
     use Operation::{ClusterAction, Read, Write};
     let is_frequent = matches!(action.operation, Read | Write | ClusterAction);
-    (is_frequent && action.name.len() <= NAME_BYTES_MAX).then(|| {
-        let add = |hash: usize, byte: u8| hash.wrapping_mul(31).wrapping_add(byte.into());
-        let first = action.name.bytes().fold(0, add) % SLOTS;
-        (first..first + PROBES).map(|at| at % SLOTS)
-    })
+    if !is_frequent || action.name.len() > NAME_BYTES_MAX {
+        return None;
+    }
+
+    let hash = action
+        .name
+        .bytes()
+        .fold(0, |hash: usize, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    let first = hash % SLOTS;
+    Some((first..first + PROBES).map(|index| index % SLOTS))
 }
 
 impl Granted {
     pub(crate) fn get(&self, action: Action<'_>) -> Option<&Acl> {
         let slots = self.0.get()?;
         let kind = (action.operation, action.resource_type);
-        let mut entries = places(action)?.map_while(|at| slots[at].get());
-        entries.find(|entry| entry.kind == kind && &*entry.name == action.name).map(|it| &it.acl)
+        slot_indexes(action)?
+            .map_while(|index| slots[index].get())
+            .find(|entry| entry.kind == kind && &*entry.name == action.name)
+            .map(|entry| &entry.acl)
     }
 
     pub(crate) fn add(&self, action: Action<'_>, acl: &Acl) {
-        let Some(places) = places(action) else { return };
+        let Some(indexes) = slot_indexes(action) else { return };
         let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| Slot::new()).collect());
-        if let Some(free) = places.map(|at| &slots[at]).find(|slot| slot.get().is_none()) {
+        if let Some(free) = indexes.map(|index| &slots[index]).find(|slot| slot.get().is_none()) {
             let kind = (action.operation, action.resource_type);
             free.get_or_init(|| {
                 Box::new(Entry { kind, name: action.name.into(), acl: acl.clone() })

@@ -1,15 +1,17 @@
 //! The further principals of a login: its groups, and the roles that the ACLs give it. Pure.
 //!
 //! * Only ACLs on the literal topic `/roles/NAME` give or withhold a role: no wildcard, no prefix, no default.
-//! * Where the groups are not all known, only what is certain is granted, and every denial that might apply does.
-//! * A [`Membership`] is worked out once for a login and a state of the ACLs. It remembers, for each pattern that it
-//!   meets, the few of its principals that decide there. So a decision costs the same with any number of groups.
+//! * If the groups are not all known, only certain permissions are granted, and every denial that
+//!   might apply is applied.
+//! * A [`Membership`] is worked out once for a login and a state of the ACLs. For each pattern that
+//!   it meets, it caches the few of its principals that decide there. So a decision costs the same
+//!   with any number of groups.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use parking_lot::Mutex;
 
-use crate::authorizer::is_host;
+use crate::authorizer::matches_host;
 use crate::granted::Granted;
 use crate::vocabulary::{PermissionType, WILDCARD_PRINCIPAL};
 use vltava_metadata::acls::{AclsImage, Rules};
@@ -54,7 +56,8 @@ const fn is_denial(acl: &Acl) -> bool {
     acl.permission_type != PermissionType::Allow.code()
 }
 
-fn role_of(acl: &Acl) -> String {
+/// The principal `Role:NAME` that an ACL on `/roles/NAME` gives or withholds.
+fn role_principal(acl: &Acl) -> String {
     format!("{ROLE}{}", acl.bound_role().unwrap_or_default())
 }
 
@@ -63,33 +66,44 @@ impl Membership {
     pub(crate) fn new(acls: &AclsImage, who: &Principal, host: &str) -> Self {
         let groups = who.groups().clone();
         let bindings = acls.bindings();
-        let known = groups.principals().iter().map(String::as_str);
-        let known = [who.as_str(), WILDCARD_PRINCIPAL].into_iter().chain(known);
+
+        let known_groups = groups.principals().iter().map(String::as_str);
+        let known_principals = [who.as_str(), WILDCARD_PRINCIPAL].into_iter().chain(known_groups);
         let mut roles = BTreeMap::new();
         let mut withheld = BTreeSet::new();
-        for acl in known.flat_map(|one| bindings.about(one)).filter(|acl| is_host(acl, host)) {
+        let applying = known_principals.flat_map(|principal| bindings.about(principal));
+        for acl in applying.filter(|acl| matches_host(acl, host)) {
             if is_denial(acl) {
-                withheld.insert(role_of(acl));
+                withheld.insert(role_principal(acl));
             } else {
-                roles.entry(role_of(acl)).or_insert_with(|| acl.principal.clone());
+                roles.entry(role_principal(acl)).or_insert_with(|| acl.principal.clone());
             }
         }
+
+        // A group that the login may be in could give it a further role, or withhold one that it
+        // has. Either way that role is only possible.
         let mut possible_roles = BTreeSet::new();
         if groups.is_partial() {
             let possible = bindings.of_kind(GROUP).filter(|acl| groups.may_include(&acl.principal));
-            for acl in possible.filter(|acl| is_host(acl, host)) {
-                let role = role_of(acl);
+            for acl in possible.filter(|acl| matches_host(acl, host)) {
+                let role = role_principal(acl);
                 if !is_denial(acl) || roles.remove(&role).is_some() {
                     possible_roles.insert(role);
                 }
             }
         }
+
         roles.retain(|role, _| !withheld.contains(role));
         possible_roles.retain(|role| !withheld.contains(role));
-        let acls = acls.clone();
-        let host = host.to_owned();
-        let deciding = Mutex::default();
-        Self { acls, groups, host, roles, possible_roles, deciding, granted: Granted::default() }
+        Self {
+            acls: acls.clone(),
+            groups,
+            host: host.to_owned(),
+            roles,
+            possible_roles,
+            deciding: Mutex::default(),
+            granted: Granted::default(),
+        }
     }
 
     /// Whether this was worked out for these ACLs.
@@ -110,7 +124,11 @@ impl Membership {
     /// Whether the login certainly has this group or role.
     pub fn has(&self, principal: &str) -> bool {
         self.roles.contains_key(principal)
-            || self.groups.principals().binary_search_by(|one| one.as_str().cmp(principal)).is_ok()
+            || self
+                .groups
+                .principals()
+                .binary_search_by(|group| group.as_str().cmp(principal))
+                .is_ok()
     }
 
     /// Whether the denials of this group or role apply although the login is not known to have it.
@@ -133,9 +151,12 @@ impl Membership {
         }
     }
 
-    /// The first ACL in `rules` that applies through a group or a role and that `is_wanted`. Denials come first.
+    /// Finds an ACL in `rules` that applies through a group or a role, and that `is_wanted`
+    /// accepts. A denial wins over any permission, and a group or role that is only possible allows
+    /// nothing.
     ///
-    /// `is_wanted` must judge only by operation and permission.
+    /// `is_wanted` must judge only by operation and permission, because the cache keeps just one
+    /// principal for each combination of these.
     pub(crate) fn find<'a>(
         &self,
         rules: &'a Rules,
@@ -149,10 +170,13 @@ impl Membership {
         if deciding.len() >= PATTERNS_MAX && !deciding.contains_key(&pattern) {
             deciding.clear();
         }
+
         let mut grant = None;
-        for principal in deciding.entry(pattern).or_insert_with(|| self.deciding_in(rules)).iter() {
+        for principal in
+            deciding.entry(pattern).or_insert_with(|| self.deciding_principals(rules)).iter()
+        {
             for acl in rules.about(principal) {
-                if !is_wanted(acl) || !is_host(acl, &self.host) {
+                if !is_wanted(acl) || !matches_host(acl, &self.host) {
                     continue;
                 }
                 if is_denial(acl) {
@@ -166,15 +190,19 @@ impl Membership {
         grant
     }
 
-    /// One principal of this login for each operation that `rules` allow or deny it.
-    fn deciding_in(&self, rules: &Rules) -> Box<[String]> {
-        let applies = |acl: &&Acl| {
-            self.has(&acl.principal) || (is_denial(acl) && self.might_have(&acl.principal))
-        };
+    /// For each operation that `rules` allow or deny to this login's groups and roles, one
+    /// principal to which they do.
+    fn deciding_principals(&self, rules: &Rules) -> Box<[String]> {
         let mut seen = BTreeSet::new();
-        let all = rules.of_kind(GROUP).chain(rules.of_kind(ROLE)).filter(applies);
-        let mut principals: Vec<String> = all
-            .filter(|acl| is_host(acl, &self.host) && seen.insert((acl.operation, is_denial(acl))))
+        let mut principals: Vec<String> = rules
+            .of_kind(GROUP)
+            .chain(rules.of_kind(ROLE))
+            .filter(|acl| {
+                self.has(&acl.principal) || (is_denial(acl) && self.might_have(&acl.principal))
+            })
+            .filter(|acl| {
+                matches_host(acl, &self.host) && seen.insert((acl.operation, is_denial(acl)))
+            })
             .map(|acl| acl.principal.clone())
             .collect();
         principals.dedup();

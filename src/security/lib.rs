@@ -4,7 +4,7 @@
 //!
 //! * `authorizer.rs` allows or denies, by ACLs and super users.
 //! * `groups.rs`: the groups and roles of a login.
-//! * `presets.rs`: usual sets of ACLs.
+//! * `presets.rs`: the usual roles, as sets of ACLs.
 //! * `opa.rs`: the input for Open Policy Agent.
 //! * `listener.rs`: a listener's TLS and mechanisms.
 //! * `users.rs`: SCRAM credentials and tokens.

@@ -26,7 +26,7 @@ pub fn names_of_all() -> String {
 }
 
 /// The setting `key` of a mechanism of a listener, as [`sasl`] asks for it.
-pub(super) fn of_mechanism(
+pub(super) fn mechanism_setting(
     config: &Config,
     listener: &str,
     mechanism: Mechanism,
@@ -87,24 +87,28 @@ pub fn has_directory_groups(config: &Config) -> bool {
 
 /// The directory server of the settings `ldap.*`.
 pub fn directory_of(config: &Config) -> Result<Arc<Directory>, String> {
-    let all = config.originals();
-    let given = all
+    let originals = config.originals();
+    let settings = originals
         .iter()
-        .filter_map(|(key, text)| Some((key.strip_prefix("ldap.")?.to_owned(), text.clone())));
-    let given = given.collect_map();
-    for (key, text) in all {
-        let own = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once(".ldap."));
-        if own.is_some_and(|(_, own)| given.get(own) != Some(text)) {
+        .filter_map(|(key, text)| Some((key.strip_prefix("ldap.")?.to_owned(), text.clone())))
+        .collect_map();
+
+    for (key, text) in originals {
+        // A key `listener.name.NAME.ldap.…` may only repeat the shared value.
+        if let Some(rest) = key.strip_prefix("listener.name.")
+            && let Some((_, ldap_key)) = rest.split_once(".ldap.")
+            && settings.get(ldap_key) != Some(text)
+        {
             return Err(format!(
                 "{key} would have no effect: all listeners share the settings ldap.*"
             ));
         }
     }
-    Directory::shared(given, has_directory_groups(config))
+    Directory::shared(settings, has_directory_groups(config))
 }
 
-/// The certificate of the listener called `name`; none without TLS.
-pub(super) fn server_of(config: &Config, name: &str) -> Result<Option<tls::Server>, String> {
+/// Loads the TLS side of the listener called `name`, with its certificate; `None` without TLS.
+pub(super) fn load_tls_server(config: &Config, name: &str) -> Result<Option<tls::Server>, String> {
     let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
     if !protocol.has_tls() {
         return Ok(None);
@@ -128,29 +132,34 @@ impl ListenerSecurity {
     /// Errors: a message that says what is wrong, without any secret.
     pub fn load(config: &Config, name: &str) -> Result<Self, String> {
         let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
-        let tls = server_of(config, name)?;
-        let logins = protocol.has_sasl().then(|| Self::logins(config, name)).transpose()?;
+        let tls = load_tls_server(config, name)?;
+        let logins = if protocol.has_sasl() { Some(Self::logins(config, name)?) } else { None };
+
         let has_passwords = logins.as_ref().is_some_and(|logins| logins.server.has_directory());
         let has_groups = has_directory_groups(config);
-        let directory = (has_passwords || has_groups).then(|| directory_of(config));
+        let directory =
+            if has_passwords || has_groups { Some(directory_of(config)?) } else { None };
         let super_users = config.super_users().map(str::to_owned).collect();
-        Ok(Self { tls, logins, directory: directory.transpose()?, super_users })
+        Ok(Self { tls, logins, directory, super_users })
     }
 
     /// The directory, if it checks passwords for this listener.
     pub fn password_directory(&self) -> Option<&Directory> {
         let logins = self.logins.as_ref()?;
-        self.directory.as_deref().filter(|_| logins.server.has_directory())
+        if logins.server.has_directory() { self.directory.as_deref() } else { None }
     }
 
-    /// Adds the directory's groups to a user who has logged in. `is_listed`: the directory has checked the password.
+    /// Adds the directory's groups to a user who has logged in. `is_listed` says that the directory
+    /// has checked the user's password.
     pub async fn member(
         &self,
         principal: Principal,
         is_listed: bool,
     ) -> Result<Member, sasl::Failure> {
         let Some(directory) = &self.directory else { return Ok(Member { principal, lease: None }) };
-        // With another case, the name of such an account gets as far as the directory.
+
+        // The directory must not vouch for an account of the JAAS entry. Such a name gets this far
+        // if the client spells it in another case.
         let is_account = |logins: &Logins| logins.server.has_account(principal.name());
         if is_listed && self.logins.as_ref().is_some_and(is_account) {
             return Err(sasl::Failure {
@@ -159,6 +168,7 @@ impl ListenerSecurity {
                 logged: format!("{:?} is a user of the JAAS entry", principal.name()),
             });
         }
+
         let needs_groups = directory.has_groups()
             && principal != Principal::anonymous()
             && !self.super_users.iter().any(|user| user == principal.as_str());
@@ -178,6 +188,7 @@ impl ListenerSecurity {
         }
     }
 
+    /// Loads the SASL mechanisms of `listener`, and their limits.
     fn logins(config: &Config, listener: &str) -> Result<Logins, String> {
         let names =
             config.of_listener(listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
@@ -191,8 +202,9 @@ impl ListenerSecurity {
             })?;
             mechanisms.push(mechanism);
         }
+
         let setting =
-            |mechanism: Mechanism, key: &str| of_mechanism(config, listener, mechanism, key);
+            |mechanism: Mechanism, key: &str| mechanism_setting(config, listener, mechanism, key);
         let reauth_max_ms = |mechanism: &Mechanism| {
             let text = setting(*mechanism, "connections.max.reauth.ms").unwrap_or_default();
             (mechanism.name(), text.trim().parse().unwrap_or(0))

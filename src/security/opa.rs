@@ -45,7 +45,7 @@ impl<'a> Question<'a> {
 
     /// `TAG/TOPIC`, if the question is about masked fields.
     pub fn masked_tag(&self) -> Option<&'a str> {
-        self.name?.strip_prefix(TAGS).filter(|_| self.resource_type == ResourceType::Topic)
+        if self.resource_type == ResourceType::Topic { self.name?.strip_prefix(TAGS) } else { None }
     }
 }
 
@@ -111,6 +111,7 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
         principal["groups"] = Value::from_iter(groups.names());
         principal["groupsComplete"] = Value::from(!groups.is_partial());
     }
+
     // A tag has a resource type of its own, so that a rule for all topics does not reveal masked fields.
     let tag = question.masked_tag();
     let (software, version) = sender.software.unwrap_or(("unknown", "unknown"));
@@ -126,6 +127,7 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
         "logIfAllowed": question.log_if_allowed,
         "logIfDenied": question.log_if_denied,
     });
+
     let context = json!({
         "clientAddress": format!("/{}", sender.host),
         "clientInformation": {"softwareName": software, "softwareVersion": version},
@@ -146,9 +148,10 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
     json!({"input": {"requestContext": context, "action": action}}).to_string()
 }
 
-/// The [`input`] about a tag, with a made-up resource type. A policy that allows this has not meant the tag.
+/// The [`input`] about a tag, with a made-up resource type in place of `TAG`. A policy that allows
+/// this too ignores the type, and so has not meant to reveal the tag.
 pub fn without_type(input: &str) -> String {
-    // Within a client's texts the quotes are escaped.
+    // This cannot match inside a client's text, where quotes are escaped.
     input.replace(r#""resourceType":"TAG""#, r#""resourceType":"NO_SUCH_TYPE""#)
 }
 

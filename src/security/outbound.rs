@@ -1,12 +1,13 @@
 //! The security of this node's connections to others: its certificate, and its own login.
 //!
-//! A node connects by the settings of the listener that it connects to, which it has itself too.
+//! To connect to a listener of another node, a node uses its own settings for a listener of that
+//! name.
 
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 
-use crate::listener::{no_protocol, of_mechanism, server_of};
+use crate::listener::{load_tls_server, mechanism_setting, no_protocol};
 use vltava_client::{Protection, Security};
 use vltava_config::Config;
 use vltava_network::sasl::{Login, Mechanism};
@@ -28,7 +29,7 @@ impl Outbound {
     pub fn load(config: &Config) -> Result<Self, String> {
         let brokers = if config.is_broker() {
             let mechanism = config.sasl_mechanism_inter_broker_protocol();
-            to(config, &config.inter_broker_listener_name(), mechanism)?
+            load_security(config, &config.inter_broker_listener_name(), mechanism)?
         } else {
             Security::default()
         };
@@ -37,10 +38,15 @@ impl Outbound {
 }
 
 pub(super) fn to_controllers(config: &Config) -> Result<Security, String> {
-    to(config, &config.controller_listener_name(), config.sasl_mechanism_controller_protocol())
+    load_security(
+        config,
+        &config.controller_listener_name(),
+        config.sasl_mechanism_controller_protocol(),
+    )
 }
 
-fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, String> {
+/// Loads the certificate and the login with which this node connects to `listener`.
+fn load_security(config: &Config, listener: &str, mechanism: &str) -> Result<Security, String> {
     let protocol = config.security_protocol(listener).ok_or_else(|| no_protocol(listener))?;
     let mut security = Protection::default();
     if protocol.has_tls() {
@@ -53,7 +59,7 @@ fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, Stri
             format!("listener {listener}: unknown SASL mechanism {mechanism} for connections between nodes")
         })?;
         let setting =
-            |mechanism: Mechanism, key: &str| of_mechanism(config, listener, mechanism, key);
+            |mechanism: Mechanism, key: &str| mechanism_setting(config, listener, mechanism, key);
         security.login = Some(Arc::new(Login::load(mechanism, &setting)?));
     }
     Ok(Security::new(security))
@@ -74,7 +80,7 @@ impl Rehearsal {
         if config.is_controller() {
             Ok(None)
         } else {
-            Ok(server_of(config, &config.controller_listener_name())?.map(Arc::new))
+            Ok(load_tls_server(config, &config.controller_listener_name())?.map(Arc::new))
         }
     }
 
@@ -85,7 +91,8 @@ impl Rehearsal {
         self.0.load().as_ref().map_or(Ok(()), |listener| listener.reload().map(drop))
     }
 
-    /// Adds what [`Rehearsal::reload`] refuses for connections to `listener`. Blocks on disk I/O.
+    /// Adds to `outlook` the problems with the certificates for connections to `listener`, for
+    /// which [`Rehearsal::reload`] would refuse them. Blocks on disk I/O.
     pub fn look_ahead(&self, listener: &str, outlook: &mut tls::Outlook) {
         if let Some(server) = &*self.0.load() {
             server.look_ahead(&format!("connections to {listener}"), tls::Role::Outbound, outlook);

@@ -46,8 +46,8 @@ pub static PRESETS: [Preset; 9] = [
 
 /// The preset with this name, in any case.
 pub fn find(name: &str) -> Result<&'static Preset, String> {
-    let found = PRESETS.iter().find(|preset| preset.name.eq_ignore_ascii_case(name.trim()));
-    found.ok_or_else(|| {
+    let preset = PRESETS.iter().find(|preset| preset.name.eq_ignore_ascii_case(name.trim()));
+    preset.ok_or_else(|| {
         let names: Vec<_> = PRESETS.iter().map(|preset| preset.name).collect();
         format!("There is no preset {name}. The presets are {}.", names.join(", "))
     })

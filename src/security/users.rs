@@ -22,8 +22,9 @@ impl Users for UsersOf {
 
     fn any_scram(&self, mechanism: Mechanism) -> Option<ScramCredential> {
         let id = mechanism.scram()?.id();
-        let mut all = self.image.scram.iter().filter(|(one, ..)| *one == id);
-        all.next().map(|(_, _, credential)| credential.as_ref().clone())
+        let (_, _, credential) =
+            self.image.scram.iter().find(|(mechanism, ..)| *mechanism == id)?;
+        Some(credential.as_ref().clone())
     }
 
     fn token(&self, token_id: &str) -> Option<Token> {

@@ -46,8 +46,9 @@ macro_rules! words {
 
             /// The constant with this name in either form, in upper or lower case.
             pub fn from_name(name: &str) -> Option<Self> {
-                Self::ALL.iter().copied().find(|one| {
-                    one.name().eq_ignore_ascii_case(name) || one.spelled().eq_ignore_ascii_case(name)
+                Self::ALL.iter().copied().find(|word| {
+                    word.name().eq_ignore_ascii_case(name)
+                        || word.spelled().eq_ignore_ascii_case(name)
                 })
             }
         }
@@ -150,12 +151,13 @@ pub fn bits(operations: impl IntoIterator<Item = Operation>) -> i32 {
 
 /// An ACL in words.
 pub fn in_words(acl: &Acl) -> String {
-    let says = PermissionType::from_code(acl.permission_type).map_or("?", PermissionType::name);
+    let permission =
+        PermissionType::from_code(acl.permission_type).map_or("?", PermissionType::name);
     let operation = Operation::from_code(acl.operation).map_or("?", Operation::spelled);
     let kind = ResourceType::from_code(acl.resource_type).map_or("?", ResourceType::spelled);
     let pattern = if acl.pattern_type == PatternType::Prefixed.code() { " prefix" } else { "" };
     format!(
-        "{says} {} {operation} on {kind}{pattern} {} from {}",
+        "{permission} {} {operation} on {kind}{pattern} {} from {}",
         acl.principal, acl.resource_name, acl.host
     )
 }
