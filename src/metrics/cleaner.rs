@@ -28,7 +28,9 @@ struct State {
     written_bytes: u64,
     max_dirty_ratio: f64,
     max_delay_ms: Millis,
-    last_look: Option<Millis>,
+    /// When the cleaner last scanned all logs.
+    last_scan: Option<Millis>,
+    /// For each log directory: its path, and the number and bytes of its uncleanable partitions.
     uncleanable: Vec<(String, u64, u64)>,
 }
 
@@ -40,7 +42,7 @@ impl CleanerMetrics {
     /// Records a scan of all logs: the highest dirty ratio, and the longest delay of an overdue compaction.
     pub fn looked(&self, now: Millis, max_dirty_ratio: f64, max_delay_ms: Millis) {
         let mut state = self.0.lock();
-        state.last_look = Some(now);
+        state.last_scan = Some(now);
         state.max_dirty_ratio = max_dirty_ratio;
         state.max_delay_ms = max_delay_ms;
     }
@@ -74,7 +76,7 @@ impl CleanerMetrics {
                 state.written_bytes,
             ),
         ]);
-        families.extend(state.of_dirs());
+        families.extend(state.uncleanable_gauges());
         families
     }
 }
@@ -84,16 +86,18 @@ fn percent(share: f64) -> f64 {
 }
 
 impl State {
+    /// The gauges of Kafka's `LogCleaner` and `LogCleanerManager`.
     fn gauges(&self, now: Millis) -> Vec<Family> {
         let recopied = match self.last.recopied_bytes {
             0 => 0.0,
             bytes => percent(self.last.written_bytes as f64 / bytes as f64),
         };
-        let since = self.last_look.map_or(0, |last| now.saturating_sub(last)) as f64;
+        let since_scan_ms = self.last_scan.map_or(0, |last| now.saturating_sub(last)) as f64;
         let secs = |ms: Millis| (ms / 1_000) as f64;
         let dirty = percent(self.max_dirty_ratio);
         let fill = percent(self.last.map_utilization);
-        let told = [
+
+        let cleaner_rows = [
             (
                 "cleaner_recopy_percent",
                 "The share of bytes that the last compaction kept, in percent.",
@@ -125,34 +129,36 @@ impl State {
             Family::gauge(&format!("kafka_log_{prefix}_{name}"), help, value)
         };
         let mut families: Vec<_> =
-            told.map(|(name, help, value)| gauge("logcleaner", name, help, value)).into();
-        let told = [
+            cleaner_rows.map(|(name, help, value)| gauge("logcleaner", name, help, value)).into();
+
+        let manager_rows = [
             ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
             (
                 "time_since_last_run_ms",
                 "Time since the cleaner last looked at all logs, in ms.",
-                since,
+                since_scan_ms,
             ),
         ];
-        families
-            .extend(told.map(|(name, help, value)| gauge("logcleanermanager", name, help, value)));
+        families.extend(
+            manager_rows.map(|(name, help, value)| gauge("logcleanermanager", name, help, value)),
+        );
         families
     }
 
-    fn of_dirs(&self) -> [Family; 2] {
-        let of = |name: &str, help, value: fn(&(String, u64, u64)) -> u64| {
+    fn uncleanable_gauges(&self) -> [Family; 2] {
+        let by_dir = |name: &str, help, value: fn(&(String, u64, u64)) -> u64| {
             let sample =
                 |dir: &(String, u64, u64)| Sample::of("logDirectory", &dir.0, value(dir) as f64);
             let name = format!("kafka_log_logcleanermanager_{name}");
             Family::gauges(&name, help, self.uncleanable.iter().map(sample))
         };
         [
-            of(
+            by_dir(
                 "uncleanable_partitions_count",
                 "Partitions whose compaction failed, and is tried again.",
                 |dir| dir.1,
             ),
-            of(
+            by_dir(
                 "uncleanable_bytes",
                 "Bytes to compact in partitions whose compaction failed.",
                 |dir| dir.2,

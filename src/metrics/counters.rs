@@ -29,17 +29,22 @@ impl<const N: usize> Counters<N> {
     }
 
     pub(super) fn family(&self) -> Family {
-        // The `prometheus` crate sorts labels by name, but users' scripts expect the order of Kafka's exporters.
-        let sample = |metric: &Metric| {
-            let label = |name: &'static str| {
-                let found = metric.get_label().iter().find(|label| label.name() == name)?;
-                Some((name, found.value().to_owned()))
-            };
-            let labels = self.labels.into_iter().filter_map(label).collect();
-            Sample { labels, value: metric.get_counter().get_value() }
-        };
         let collected = self.counts.collect();
-        let samples = collected.iter().flat_map(|family| family.get_metric()).map(sample).collect();
+        let samples = collected
+            .iter()
+            .flat_map(|family| family.get_metric())
+            .map(|metric| self.sample(metric))
+            .collect();
         Family { name: self.name.to_owned(), help: self.help, is_counter: true, samples }
+    }
+
+    fn sample(&self, metric: &Metric) -> Sample {
+        // The `prometheus` crate sorts labels by name, but users' scripts expect the order of
+        // Kafka's exporters.
+        let labels = self.labels.into_iter().filter_map(|name| {
+            let label = metric.get_label().iter().find(|label| label.name() == name)?;
+            Some((name, label.value().to_owned()))
+        });
+        Sample { labels: labels.collect(), value: metric.get_counter().get_value() }
     }
 }

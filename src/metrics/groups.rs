@@ -24,6 +24,7 @@ pub struct GroupMetrics {
 }
 
 impl GroupMetrics {
+    /// The group coordinator's series at the time `now`.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let rows = [
             ("offset_commit", "Offsets committed.", &self.commits),
@@ -42,9 +43,11 @@ impl GroupMetrics {
             ("share_group_rebalance", "Rebalances of share groups.", &self.share_rebalances),
             ("streams_group_rebalance", "Rebalances of streams groups.", &self.streams_rebalances),
         ];
-        let named = rows.into_iter().flat_map(|(name, help, meter)| {
-            meter.families(&format!("kafka_server_group_coordinator_metrics_{name}"), help, now)
-        });
-        named.collect()
+
+        rows.into_iter()
+            .flat_map(|(name, help, meter)| {
+                meter.families(&format!("kafka_server_group_coordinator_metrics_{name}"), help, now)
+            })
+            .collect()
     }
 }

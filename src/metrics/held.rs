@@ -1,4 +1,5 @@
-//! The longest times for which one piece of work has kept a serving thread from all others.
+//! The longest times for which one piece of work has kept a serving thread from its other
+//! connections.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,13 +21,10 @@ impl Held {
     }
 
     pub(super) fn family(&self, now: Millis) -> Family {
-        let mut all = self.0.lock();
-        let longest = all.iter_mut().map(|(cause, times)| {
-            Sample::of(
-                "request",
-                *cause,
-                times.average_and_max(now).map_or(0.0, |(_, max)| max / 1e6),
-            )
+        let mut by_cause = self.0.lock();
+        let longest = by_cause.iter_mut().map(|(cause, times)| {
+            let max_seconds = times.average_and_max(now).map_or(0.0, |(_, max_us)| max_us / 1e6);
+            Sample::of("request", *cause, max_seconds)
         });
         Family::gauges(
             "vltava_serving_thread_held_max_seconds",

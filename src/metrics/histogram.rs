@@ -48,7 +48,7 @@ impl Histogram {
     }
 
     pub(super) fn counts(&self) -> Counts {
-        array::from_fn(|at| self.buckets[at].load(Ordering::Relaxed))
+        array::from_fn(|index| self.buckets[index].load(Ordering::Relaxed))
     }
 
     /// All durations together, in ms.
@@ -64,17 +64,17 @@ pub(super) fn count(counts: &Counts) -> u64 {
 
 /// The difference between two sets of counts.
 pub(super) fn since(before: &Counts, now: &Counts) -> Counts {
-    array::from_fn(|at| now[at].saturating_sub(before[at]))
+    array::from_fn(|index| now[index].saturating_sub(before[index]))
 }
 
 /// The duration at `quantile` (0 to 1) of the histogram `counts`, in ms; 0 if it is empty.
 pub(super) fn quantile_ms(counts: &Counts, quantile: f64) -> f64 {
     let wanted = (count(counts) as f64 * quantile).ceil().max(1.0) as u64;
     let mut seen = 0;
-    for (at, some) in counts.iter().enumerate() {
-        seen += some;
+    for (index, in_bucket) in counts.iter().enumerate() {
+        seen += in_bucket;
         if seen >= wanted {
-            return middle(at) / 1e3;
+            return middle(index) / 1e3;
         }
     }
     0.0

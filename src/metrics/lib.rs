@@ -142,15 +142,19 @@ impl Page {
         self.tables.extend(other.tables);
     }
 
-    /// Leaves out each metric with more than `most` series, since a part would give wrong sums, and names it.
-    fn limit(&mut self, most: usize) {
-        let large = self.families.extract_if(.., |it| it.samples.len() > most);
-        let mut left_out = BTreeMap::from_iter(large.map(|it| (it.name, it.samples.len())));
-        for table in self.tables.extract_if(.., |it| it.row_count() > most) {
-            left_out.extend(
-                table.columns().iter().map(|(name, _)| ((*name).to_owned(), table.row_count())),
-            );
+    /// Drops each metric with more than `max_series` series, since a part of them would give wrong
+    /// sums. Adds a gauge that names the dropped metrics.
+    fn limit(&mut self, max_series: usize) {
+        let mut left_out = BTreeMap::new();
+        for family in self.families.extract_if(.., |family| family.samples.len() > max_series) {
+            left_out.insert(family.name, family.samples.len());
         }
+        for table in self.tables.extract_if(.., |table| table.row_count() > max_series) {
+            for (name, _) in table.columns() {
+                left_out.insert((*name).to_owned(), table.row_count());
+            }
+        }
+
         let samples =
             left_out.into_iter().map(|(name, count)| Sample::of("metric", name, count as f64));
         let help = "The series of each metric that metrics.series.max leaves out.";
@@ -214,7 +218,9 @@ pub struct Metrics {
     pub metadata_errors: AtomicU64,
     /// `metrics.series.max`, if it is set.
     pub series_max: OnceLock<usize>,
+    /// The callbacks of [`Self::on_scrape`].
     collectors: RwLock<Vec<Arc<Collect>>>,
+    /// The callbacks of [`Self::on_scrape_ask`].
     askers: RwLock<Vec<Arc<Ask>>>,
 }
 
@@ -235,13 +241,13 @@ impl Metrics {
         self.collectors.write().push(Arc::new(move || collect().into()));
     }
 
-    /// Calls `ask` at each scrape and waits for its future.
+    /// Registers `ask` to be called at each scrape, for data that must be awaited from actors.
     pub fn on_scrape_ask(&self, ask: impl Fn() -> Asked + Send + Sync + 'static) {
         self.askers.write().push(Arc::new(ask));
     }
 
     /// The series of the event counters.
-    fn counted(&self, now: Millis) -> Page {
+    fn event_series(&self, now: Millis) -> Page {
         let Page { mut families, mut tables } = self.topics.page();
         tables.push(self.replication.lags());
         families.push(Family::counter(
@@ -279,18 +285,26 @@ impl Metrics {
         now: Millis,
         finish: fn(Page) -> T,
     ) -> T {
-        let (collectors, askers) = (self.collectors.read().clone(), self.askers.read().clone());
-        let mut found = Vec::with_capacity(askers.len());
+        let collectors = self.collectors.read().clone();
+        let askers = self.askers.read().clone();
+        let mut answers = Vec::with_capacity(askers.len());
         for ask in askers {
-            found.push(ask().await);
+            answers.push(ask().await);
         }
+
         let metrics = self.clone();
         // Runs on the blocking pool: with ten thousand partitions, collecting would stall this async thread.
         let reading = vltava_runtime::blocking::spawn_blocking(move || {
-            let mut page = metrics.counted(now);
-            found.into_iter().for_each(|found| page.extend(found()));
-            collectors.iter().for_each(|collect| page.extend(collect()));
-            metrics.series_max.get().into_iter().for_each(|most| page.limit(*most));
+            let mut page = metrics.event_series(now);
+            for to_page in answers {
+                page.extend(to_page());
+            }
+            for collect in &collectors {
+                page.extend(collect());
+            }
+            if let Some(&max_series) = metrics.series_max.get() {
+                page.limit(max_series);
+            }
             finish(page)
         });
         reading.await.unwrap_or_default()

@@ -29,6 +29,7 @@ impl LogMetrics {
         }
     }
 
+    /// The series of the syncs and deletions of logs.
     pub(super) fn families(&self) -> Vec<Family> {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
         vec![

@@ -10,20 +10,24 @@ use vltava_protocol::types::Millis;
 /// The shortest period of a rate, if there was a scrape that long ago, in ms.
 const WINDOW_MS: Millis = 30_000;
 
-/// The growth of a number per second, from its values at two earlier scrapes.
+/// The growth of a number per second. Holds the times and values of two earlier scrapes, older
+/// first.
 #[derive(Debug, Default)]
 pub struct Rate(Mutex<Option<[(Millis, u64); 2]>>);
 
 impl Rate {
     /// The growth per second since the older of two scrapes, given the current `value`; 0 at the first scrape.
     pub fn of(&self, value: u64, now: Millis) -> f64 {
-        let mut moments = self.0.lock();
-        let moments = moments.get_or_insert([(now, value); 2]);
-        let (since, before) = moments[0];
-        if now.saturating_sub(moments[1].0) >= WINDOW_MS {
-            moments.swap(0, 1);
-            moments[1] = (now, value);
+        let mut scrapes = self.0.lock();
+        let scrapes = scrapes.get_or_insert([(now, value); 2]);
+        let (since, before) = scrapes[0];
+        // Once the newer scrape is a window old, it becomes the base, so rates span one to two
+        // windows.
+        if now.saturating_sub(scrapes[1].0) >= WINDOW_MS {
+            scrapes.swap(0, 1);
+            scrapes[1] = (now, value);
         }
+
         let passed_ms = now.saturating_sub(since);
         if passed_ms > 0 {
             value.saturating_sub(before) as f64 * 1e3 / passed_ms as f64

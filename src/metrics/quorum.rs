@@ -31,7 +31,8 @@ pub struct QuorumMetrics {
     /// How many leaders this node has known.
     leaders: AtomicU64,
     leading: Mutex<Option<Leading>>,
-    /// The size of the latest snapshot, and when it was written; before the first one, when it was first looked for.
+    /// The size of the latest snapshot, and when it was written. Before the first snapshot, the
+    /// time is that of the first scrape.
     snapshot: Mutex<(usize, Option<Millis>)>,
     /// The end of the log at the last scrape.
     end: Mutex<Option<Offset>>,
@@ -124,7 +125,8 @@ impl QuorumMetrics {
     pub fn record_rates(&self, end: Offset, is_leader: bool, now: Millis) -> (f64, f64) {
         let before = self.end.lock().replace(end).unwrap_or(end);
         let grown = u64::try_from(end - before).unwrap_or(0);
-        if is_leader { &self.appended } else { &self.fetched }.add(grown);
+        let meter = if is_leader { &self.appended } else { &self.fetched };
+        meter.add(grown);
         (self.appended.rate(now), self.fetched.rate(now))
     }
 }

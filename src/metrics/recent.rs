@@ -21,7 +21,8 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    fn at(&mut self, now: Millis) -> &mut Self {
+    /// Starts a new period if the current one is over at `now`.
+    fn advance(&mut self, now: Millis) -> &mut Self {
         let passed_ms = now.saturating_sub(self.began);
         if passed_ms >= WINDOW_MS {
             let is_next = passed_ms < 2 * WINDOW_MS;
@@ -34,7 +35,7 @@ impl Recent {
 
     /// Records a duration of `took_ms` that ended at `now`.
     pub(super) fn add(&mut self, now: Millis, took_ms: Millis) {
-        let times = &mut self.at(now).times;
+        let times = &mut self.advance(now).times;
         times.sum += took_ms;
         times.max = times.max.max(took_ms);
         times.number = times.number.saturating_add(1);
@@ -42,7 +43,7 @@ impl Recent {
 
     /// The average and the longest duration lately; none without any.
     pub(super) fn average_and_max(&mut self, now: Millis) -> Option<(f64, f64)> {
-        let Self { times, before, .. } = *self.at(now);
+        let Self { times, before, .. } = *self.advance(now);
         let number = f64::from(times.number) + f64::from(before.number);
         let average = (times.sum + before.sum) as f64 / number;
         (number > 0.0).then(|| (average, times.max.max(before.max) as f64))

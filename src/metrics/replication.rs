@@ -104,7 +104,8 @@ impl ReplicationMetrics {
         self.refusals.fetch_add(refusals, Ordering::Relaxed);
     }
 
-    fn counters(&self, of_fetchers: u64) -> [Family; 5] {
+    /// The broker's totals. `fetcher_bytes` is what the present fetchers have received.
+    fn counters(&self, fetcher_bytes: u64) -> [Family; 5] {
         let counter = |name: &str, help, value| {
             Family::counter(&format!("kafka_server_{name}_total"), help, value as f64)
         };
@@ -113,7 +114,7 @@ impl ReplicationMetrics {
             counter(
                 "brokertopicmetrics_replicationbytesin",
                 "Bytes of records from the leaders of followed partitions.",
-                of_fetchers + read(&self.bytes_in),
+                fetcher_bytes + read(&self.bytes_in),
             ),
             counter(
                 "brokertopicmetrics_replicationbytesout",
@@ -138,15 +139,19 @@ impl ReplicationMetrics {
         ]
     }
 
+    /// The series of Kafka's `ReplicaFetcherManager`, those of each fetcher, and the broker's
+    /// totals.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let fetchers = self.fetchers.read();
         let counts = || fetchers.values();
-        let lag_max =
-            counts().filter_map(|one| one.lags.lock().iter().map(|lag| lag.records).max()).max();
-        let rate_min = counts().map(|one| one.requests.rate(now)).min_by(f64::total_cmp);
-        let dead = counts().filter(|one| !one.is_up.load(Ordering::Relaxed)).count();
-        let failed: usize = counts().map(|one| one.failed.load(Ordering::Relaxed)).sum();
-        let bytes_in: u64 = counts().map(|one| one.bytes.count()).sum();
+        let lag_max = counts()
+            .filter_map(|fetcher| fetcher.lags.lock().iter().map(|lag| lag.records).max())
+            .max();
+        let rate_min = counts().map(|fetcher| fetcher.requests.rate(now)).min_by(f64::total_cmp);
+        let dead = counts().filter(|fetcher| !fetcher.is_up.load(Ordering::Relaxed)).count();
+        let failed: usize = counts().map(|fetcher| fetcher.failed.load(Ordering::Relaxed)).sum();
+        let bytes_in: u64 = counts().map(|fetcher| fetcher.bytes.count()).sum();
+
         let manager = |name: &str, help, value| {
             // Dashboards use both spellings of the label.
             let labels = ["clientId", "clientid"].map(|name| (name, "Replica".to_owned())).into();
@@ -154,11 +159,12 @@ impl ReplicationMetrics {
             Family { name, help, is_counter: false, samples: vec![Sample { labels, value }] }
         };
         let by_fetcher = |name: &str, help, count: fn(&FetcherCounts) -> u64| {
-            let samples = fetchers
-                .iter()
-                .map(|(&id, one)| Sample::of("clientId", client_id(id), count(one) as f64));
+            let samples = fetchers.iter().map(|(&(leader, number), fetcher)| {
+                Sample::of("clientId", client_id(leader, number), count(fetcher) as f64)
+            });
             Family::counters(&format!("kafka_server_fetcherstats_{name}_total"), help, samples)
         };
+
         let mut families = vec![
             manager(
                 "maxlag",
@@ -176,14 +182,15 @@ impl ReplicationMetrics {
                 "Follower replicas on this broker that get no records because of errors.",
                 failed as f64,
             ),
-            by_fetcher("requests", "Fetches that a leader has answered.", |one| {
-                one.requests.count()
+            by_fetcher("requests", "Fetches that a leader has answered.", |fetcher| {
+                fetcher.requests.count()
             }),
-            by_fetcher("bytes", "Bytes of records from a leader.", |one| one.bytes.count()),
+            by_fetcher("bytes", "Bytes of records from a leader.", |fetcher| fetcher.bytes.count()),
             Family::counter(
                 "vltava_replica_streamed_fetches_total",
                 "Fetches of this follower that were part of a stream.",
-                counts().map(|one| one.streamed.load(Ordering::Relaxed)).sum::<u64>() as f64,
+                counts().map(|fetcher| fetcher.streamed.load(Ordering::Relaxed)).sum::<u64>()
+                    as f64,
             ),
         ];
         families.extend(self.counters(bytes_in));
@@ -197,8 +204,8 @@ impl ReplicationMetrics {
             "Lag of a follower replica on this broker, in committed records.",
         )];
         let mut table = Table::new(COLUMNS);
-        for (&id, counts) in self.fetchers.read().iter() {
-            let client_id = client_id(id);
+        for (&(leader, number), counts) in self.fetchers.read().iter() {
+            let client_id = client_id(leader, number);
             for Lag { topic, partition, records } in counts.lags.lock().iter() {
                 table.add(
                     &[("clientId", &client_id), ("topic", topic), ("partition", partition)],
@@ -211,7 +218,7 @@ impl ReplicationMetrics {
 }
 
 /// Kafka's name of a fetcher.
-fn client_id((leader, number): (NodeId, usize)) -> String {
+fn client_id(leader: NodeId, number: usize) -> String {
     format!("ReplicaFetcherThread-{number}-{leader}")
 }
 
@@ -226,7 +233,8 @@ mod tests {
             let families = metrics.families(0);
             families.iter().find(|one| one.name.ends_with(name)).unwrap().samples[0].value
         };
-        let (one, other) = (metrics.of(2, 0), metrics.of(3, 0));
+        let one = metrics.of(2, 0);
+        let other = metrics.of(3, 0);
         one.set_up(true);
         one.appended(100);
         other.appended(10);

@@ -14,39 +14,48 @@ const WINDOW_MS: Millis = 5 * 60_000;
 const QUANTILES: [&str; 7] = ["0.5", "0.50", "0.75", "0.95", "0.98", "0.99", "0.999"];
 
 /// Durations by stage and API.
-type Lately = BTreeMap<(&'static str, &'static str), Counts>;
+type Durations = BTreeMap<(&'static str, &'static str), Counts>;
 
-/// The durations at two earlier scrapes, from which quantiles are computed.
-pub(super) type Moments = [(Millis, Lately); 2];
+/// The times and durations of two earlier scrapes, older first, from which quantiles are computed.
+pub(super) type Moments = [(Millis, Durations); 2];
 
 /// Counters that are shown under one name. Kafka counts each fetch twice: by the kind of its sender, and as `Fetch`.
-struct Shown<'a> {
+struct ApiSeries<'a> {
     name: &'static str,
     parts: Vec<&'a ApiCounts>,
 }
 
-impl Shown<'_> {
+impl ApiSeries<'_> {
+    /// The histogram of one stage over all parts, and the sum of its durations in ms.
     fn stage(&self, stage: Stage) -> (Counts, f64) {
-        let mut all = [0; histogram::BUCKETS];
+        let mut total = [0; histogram::BUCKETS];
         let mut sum_ms = 0.0;
         for (counts, ms) in self.parts.iter().map(|part| stage(part)) {
-            all.iter_mut().zip(counts).for_each(|(count, more)| *count += more);
+            for (total, count) in total.iter_mut().zip(counts) {
+                *total += count;
+            }
             sum_ms += ms;
         }
-        (all, sum_ms)
+        (total, sum_ms)
     }
 
     fn sample(&self, value: f64) -> Sample {
         Sample::of("request", self.name, value)
     }
 
+    /// The number of requests in each version that has been used, or is always shown.
     fn versions(&self) -> impl Iterator<Item = Sample> {
-        let sums = self.parts.iter().map(|part| part.versions());
-        let sums = sums.reduce(|all, more| std::array::from_fn(|at| all[at] + more[at]));
-        let shown = self.parts.first().and_then(|part| part.shown_version);
-        let is_shown = move |(version, count): &(usize, u64)| *count > 0 || shown == Some(*version);
-        let counted = sums.into_iter().flatten().enumerate().filter(is_shown);
-        counted.map(|(version, count)| self.labelled("version", version.to_string(), count))
+        let by_version =
+            self.parts.iter().map(|part| part.versions()).reduce(|sums, counts| {
+                std::array::from_fn(|version| sums[version] + counts[version])
+            });
+        let shown_version = self.parts.first().and_then(|part| part.shown_version);
+        by_version
+            .into_iter()
+            .flatten()
+            .enumerate()
+            .filter(move |&(version, count)| count > 0 || shown_version == Some(version))
+            .map(|(version, count)| self.labelled("version", version.to_string(), count))
     }
 
     fn errors(&self) -> impl Iterator<Item = Sample> {
@@ -71,14 +80,15 @@ fn family(name: &str, help: &'static str, is_counter: bool, samples: Vec<Sample>
 }
 
 impl RequestMetrics {
-    fn shown(&self) -> Vec<Shown<'_>> {
+    fn shown(&self) -> Vec<ApiSeries<'_>> {
         let mut shown: Vec<_> =
-            self.used().map(|api| Shown { name: api.name, parts: vec![api] }).collect();
+            self.used().map(|api| ApiSeries { name: api.name, parts: vec![api] }).collect();
         let is_fetch = |api: &&ApiCounts| matches!(api.name, "FetchConsumer" | "FetchFollower");
-        shown.push(Shown { name: "Fetch", parts: self.used().filter(is_fetch).collect() });
+        shown.push(ApiSeries { name: "Fetch", parts: self.used().filter(is_fetch).collect() });
         shown
     }
 
+    /// All series of requests: their counts, their errors, and the durations of each stage.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let shown = self.shown();
         let mut families = vec![
@@ -86,13 +96,13 @@ impl RequestMetrics {
                 "requests_total",
                 "Requests.",
                 true,
-                shown.iter().flat_map(Shown::versions).collect(),
+                shown.iter().flat_map(ApiSeries::versions).collect(),
             ),
             family(
                 "errors_total",
                 "Errors in responses. A response without errors counts once as NONE.",
                 true,
-                shown.iter().flat_map(Shown::errors).collect(),
+                shown.iter().flat_map(ApiSeries::errors).collect(),
             ),
             Family::gauge(
                 "kafka_network_requestchannel_responsequeuesize",
@@ -100,7 +110,8 @@ impl RequestMetrics {
                 self.unsent() as f64,
             ),
         ];
-        let mut lately = Lately::new();
+
+        let mut durations = Durations::new();
         for (name, stage, help) in STAGES {
             let mut numbers = Vec::new();
             let mut sums = Vec::new();
@@ -108,12 +119,13 @@ impl RequestMetrics {
                 let (counts, sum_ms) = api.stage(stage);
                 numbers.push(api.sample(histogram::count(&counts) as f64));
                 sums.push(api.sample(sum_ms));
-                lately.insert((name, api.name), counts);
+                durations.insert((name, api.name), counts);
             }
             families.push(family(&format!("{name}_count"), "Requests answered.", true, numbers));
             families.push(family(&format!("{name}_sum"), help, true, sums));
         }
-        let mut quantiles = self.quantiles(lately, now);
+
+        let mut quantiles = self.quantiles(durations, now);
         for (name, _, help) in STAGES {
             families.push(family(name, help, false, quantiles.remove(name).unwrap_or_default()));
         }
@@ -121,21 +133,22 @@ impl RequestMetrics {
     }
 
     /// The quantiles since the older of two earlier scrapes. Also advances the stored scrapes.
-    fn quantiles(&self, counts: Lately, now: Millis) -> BTreeMap<&'static str, Vec<Sample>> {
+    fn quantiles(&self, counts: Durations, now: Millis) -> BTreeMap<&'static str, Vec<Sample>> {
         let mut moments = self.moments.lock();
         let nothing = [0; histogram::BUCKETS];
         let mut samples: BTreeMap<&'static str, Vec<Sample>> = BTreeMap::new();
         for ((stage, api), counts) in &counts {
             let before = moments[0].1.get(&(*stage, *api)).unwrap_or(&nothing);
-            let lately = histogram::since(before, counts);
+            let recent = histogram::since(before, counts);
             for quantile in QUANTILES {
                 let share = quantile.parse().unwrap_or(0.5);
                 let labels =
                     vec![("request", (*api).to_owned()), ("quantile", quantile.to_owned())];
-                let value = histogram::quantile_ms(&lately, share);
+                let value = histogram::quantile_ms(&recent, share);
                 samples.entry(stage).or_default().push(Sample { labels, value });
             }
         }
+
         if now.saturating_sub(moments[1].0) >= WINDOW_MS {
             moments.swap(0, 1);
             moments[1] = (now, counts);

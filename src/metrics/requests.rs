@@ -1,8 +1,9 @@
 //! Requests by API: their number in each version, how long each stage of them takes, and their errors.
 //!
-//! Counters are found by the API's number, so that a request costs a handful of relaxed atomic adds and no lock. A
-//! stage that takes no time, as most do, costs nothing: a request that is in no histogram of a stage counts as 0 there.
-//! `request_series` makes Kafka's metrics of it.
+//! Counters are found by the API's number, so that a request costs a handful of relaxed atomic adds
+//! and no lock. A stage that takes no time, as most do, costs nothing: a request that is missing
+//! from a stage's histogram counts as 0 there. `request_series` turns these counts into Kafka's
+//! metrics.
 
 use std::array;
 use std::sync::OnceLock;
@@ -24,7 +25,7 @@ const CODES: usize = 160;
 /// The counters that a request belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiSlot {
-    at: usize,
+    index: usize,
     name: &'static str,
 }
 
@@ -32,11 +33,11 @@ impl ApiSlot {
     /// An API by its key and name. Kafka counts fetches of consumers and of followers separately; `by_follower` tells
     /// them apart.
     pub fn new(key: i16, name: &'static str, by_follower: bool) -> Self {
-        let at = usize::try_from(key).unwrap_or(0);
+        let index = usize::try_from(key).unwrap_or(0);
         match (name, by_follower) {
-            ("Fetch", false) => Self { at, name: "FetchConsumer" },
-            ("Fetch", true) => Self { at: SLOTS - 1, name: "FetchFollower" },
-            _ => Self { at: at.min(SLOTS - 2), name },
+            ("Fetch", false) => Self { index, name: "FetchConsumer" },
+            ("Fetch", true) => Self { index: SLOTS - 1, name: "FetchFollower" },
+            _ => Self { index: index.min(SLOTS - 2), name },
         }
     }
 
@@ -125,15 +126,17 @@ impl ApiCounts {
     fn with_at_once(&self, waited: &Histogram) -> (Counts, f64) {
         let mut counts = waited.counts();
         let at_once = self.at_once.counts();
-        counts.iter_mut().zip(at_once).for_each(|(count, more)| *count += more);
+        for (count, at_once) in counts.iter_mut().zip(at_once) {
+            *count += at_once;
+        }
         (counts, waited.sum_ms() + self.at_once.sum_ms())
     }
 
-    /// The histogram `some`, padded with a duration of 0 for each request that it lacks.
-    fn with_zeros(&self, some: &Histogram) -> (Counts, f64) {
-        let mut counts = some.counts();
+    /// The histogram `partial`, padded with a duration of 0 for each request that it lacks.
+    fn with_zeros(&self, partial: &Histogram) -> (Counts, f64) {
+        let mut counts = partial.counts();
         counts[0] += self.answered().saturating_sub(histogram::count(&counts));
-        (counts, some.sum_ms())
+        (counts, partial.sum_ms())
     }
 
     fn answered(&self) -> u64 {
@@ -142,17 +145,17 @@ impl ApiCounts {
 
     /// Requests by version.
     pub(super) fn versions(&self) -> [u64; VERSIONS] {
-        array::from_fn(|at| self.versions[at].load(Ordering::Relaxed))
+        array::from_fn(|index| self.versions[index].load(Ordering::Relaxed))
     }
 
     /// Errors by their code. Responses without any have code 0.
     pub(super) fn errors(&self) -> Vec<(i16, u64)> {
-        let without = self.answered().saturating_sub(self.failed.load(Ordering::Relaxed));
-        let codes = self.errors.get().into_iter().flat_map(|codes| codes.iter()).enumerate();
-        let count = |(at, count): (usize, &AtomicU64)| {
-            (i16::try_from(at).unwrap_or(0) - 1, count.load(Ordering::Relaxed))
-        };
-        std::iter::once((0, without)).chain(codes.map(count)).filter(|(_, n)| *n > 0).collect()
+        let successes = self.answered().saturating_sub(self.failed.load(Ordering::Relaxed));
+        let slots = self.errors.get().into_iter().flat_map(|slots| slots.iter());
+        let errors = slots.enumerate().map(|(index, count)| {
+            (i16::try_from(index).unwrap_or(0) - 1, count.load(Ordering::Relaxed))
+        });
+        std::iter::once((0, successes)).chain(errors).filter(|(_, count)| *count > 0).collect()
     }
 }
 
@@ -179,15 +182,15 @@ impl Default for RequestMetrics {
             let slot = ApiSlot::new(api.code(), api.name(), by_follower);
             let shown_version = usize::try_from(*api.versions().end()).ok();
             let counts = ApiCounts { name: slot.name, shown_version, ..ApiCounts::default() };
-            metrics.slots[slot.at].get_or_init(|| Box::new(counts));
+            metrics.slots[slot.index].get_or_init(|| Box::new(counts));
         }
         metrics
     }
 }
 
 impl RequestMetrics {
-    fn of(&self, slot: ApiSlot) -> &ApiCounts {
-        self.slots[slot.at]
+    fn api_counts(&self, slot: ApiSlot) -> &ApiCounts {
+        self.slots[slot.index]
             .get_or_init(|| Box::new(ApiCounts { name: slot.name, ..ApiCounts::default() }))
     }
 
@@ -198,16 +201,18 @@ impl RequestMetrics {
 
     /// Counts a started request.
     pub fn request(&self, slot: ApiSlot, version: i16) {
-        let at = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
-        self.of(slot).versions[at].fetch_add(1, Ordering::Relaxed);
+        let index = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
+        self.api_counts(slot).versions[index].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the timings of a request whose response is ready.
     pub fn answered(&self, slot: ApiSlot, took: Took) {
-        let (api, Took { queued_us, handled_us, waited_from_us }) = (self.of(slot), took);
+        let api = self.api_counts(slot);
+        let Took { queued_us, handled_us, waited_from_us } = took;
         if queued_us == 0 && waited_from_us.is_none() {
             return api.at_once.record(handled_us);
         }
+
         let local_us = waited_from_us.unwrap_or(handled_us);
         api.total_time.record(queued_us.saturating_add(handled_us));
         api.local_time.record(local_us);
@@ -221,19 +226,19 @@ impl RequestMetrics {
 
     /// Counts the errors of a response: each code with its count.
     pub fn failed(&self, slot: ApiSlot, errors: &[(i16, u32)]) {
-        let api = self.of(slot);
+        let api = self.api_counts(slot);
         api.failed.fetch_add(1, Ordering::Relaxed);
         let codes = api.errors.get_or_init(|| Box::new(array::from_fn(|_| AtomicU64::new(0))));
         for (code, count) in errors {
-            let at = usize::try_from(i32::from(*code) + 1).unwrap_or(0).min(CODES - 1);
-            codes[at].fetch_add(u64::from(*count), Ordering::Relaxed);
+            let index = usize::try_from(i32::from(*code) + 1).unwrap_or(0).min(CODES - 1);
+            codes[index].fetch_add(u64::from(*count), Ordering::Relaxed);
         }
     }
 
     /// Records a response that the socket did not accept at once: how long it waited behind earlier ones, and how long
     /// writing took.
     pub fn sent_late(&self, slot: ApiSlot, queued_us: u64, took_us: u64) {
-        let api = self.of(slot);
+        let api = self.api_counts(slot);
         api.response_queue_time.record(queued_us);
         api.response_send_time.record(took_us);
     }

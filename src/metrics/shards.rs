@@ -118,25 +118,24 @@ impl ShardMetrics {
         (!samples.is_empty()).then_some(Family { name, help, is_counter: false, samples })
     }
 
+    /// The average and the longest duration of the recent loads, in ms; 0 without any.
+    fn recent_load_times(&self, now: Millis) -> (f64, Millis) {
+        let mut loads = self.loads.lock();
+        loads.retain(|load| now.saturating_sub(load.ended) < WINDOW_MS);
+        let sum: Millis = loads.iter().map(|load| load.took_ms).sum();
+        let max = loads.iter().map(|load| load.took_ms).fold(0, Millis::max);
+        let average = if loads.is_empty() { 0.0 } else { sum as f64 / loads.len() as f64 };
+        (average, max)
+    }
+
     /// All series, under Kafka's group of metrics, such as `group_coordinator_metrics`.
     pub fn families(&self, group: &str, now: Millis) -> Vec<Family> {
         let name = |what: &str| format!("kafka_server_{group}_{what}");
-        let mut sum = 0;
-        let mut max = 0;
-        let mut number = 0;
-        {
-            let mut loads = self.loads.lock();
-            loads.retain(|load| now.saturating_sub(load.ended) < WINDOW_MS);
-            for load in loads.iter() {
-                sum = sum + load.took_ms;
-                max = max.max(load.took_ms);
-                number = number + 1;
-            }
-        }
-        let average = if number > 0 { sum as f64 / f64::from(number) } else { 0.0 };
+        let (average, max) = self.recent_load_times(now);
         let in_state = |(state, count): (&str, &AtomicUsize)| {
             Sample::of("state", state, count.load(Ordering::Relaxed) as f64)
         };
+
         let mut families = vec![
             Family::gauges(
                 &name("num_partitions"),

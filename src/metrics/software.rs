@@ -13,7 +13,8 @@ const KINDS_MAX: usize = 1_000;
 /// Listener, name and version.
 type Kind = (Arc<str>, String, String);
 
-/// Connections by listener, client name and version. Each holds its entry's `Arc`, whose count is the metric.
+/// Connections by listener, client name and version. Each connection holds a clone of its entry's
+/// `Arc`, so the reference count is the metric.
 #[derive(Debug, Default)]
 pub struct SoftwareMetrics(Mutex<BTreeMap<Kind, Arc<()>>>);
 
@@ -22,10 +23,10 @@ impl SoftwareMetrics {
     pub fn count(&self, listener: &Arc<str>, name: &str, version: &str) -> Option<Arc<()>> {
         let mut kinds = self.0.lock();
         // Old clients do not report their software.
-        let told = |text: &str| if text.is_empty() { "unknown" } else { text }.to_owned();
-        let kind = (listener.clone(), told(name), told(version));
+        let or_unknown = |text: &str| if text.is_empty() { "unknown" } else { text }.to_owned();
+        let kind = (listener.clone(), or_unknown(name), or_unknown(version));
         if !kinds.contains_key(&kind) && kinds.len() >= KINDS_MAX {
-            kinds.retain(|_, mark| Arc::strong_count(mark) > 1);
+            kinds.retain(|_, token| Arc::strong_count(token) > 1);
             if kinds.len() >= KINDS_MAX {
                 return None;
             }
@@ -35,15 +36,15 @@ impl SoftwareMetrics {
 
     pub(super) fn families(&self) -> Vec<Family> {
         let mut kinds = self.0.lock();
-        kinds.retain(|_, mark| Arc::strong_count(mark) > 1);
-        let sample = |((listener, name, version), mark): (&Kind, &Arc<()>)| Sample {
+        kinds.retain(|_, token| Arc::strong_count(token) > 1);
+        let sample = |((listener, name, version), token): (&Kind, &Arc<()>)| Sample {
             labels: vec![
                 ("clientSoftwareName", name.clone()),
                 ("clientSoftwareVersion", version.clone()),
                 ("listener", listener.to_string()),
                 ("networkProcessor", "0".to_owned()),
             ],
-            value: (Arc::strong_count(mark) - 1) as f64,
+            value: (Arc::strong_count(token) - 1) as f64,
         };
         let name = "kafka_server_socket_server_metrics_connections";
         let help = "Connections by the software of their clients.";

@@ -71,17 +71,24 @@ pub(super) fn relabelled(family: &Family) -> Vec<Family> {
 }
 
 fn in_snake_case(name: String, family: &Family) -> Family {
-    let snake = |label| match label {
+    let sample = |sample: &Sample| Sample {
+        labels: sample
+            .labels
+            .iter()
+            .map(|(name, value)| (snake_case_label(name), value.clone()))
+            .collect(),
+        value: sample.value,
+    };
+    Family { name, samples: family.samples.iter().map(sample).collect(), ..*family }
+}
+
+fn snake_case_label(label: &'static str) -> &'static str {
+    match label {
         "networkProcessor" => "network_processor",
         "clientSoftwareName" => "client_software_name",
         "clientSoftwareVersion" => "client_software_version",
         label => label,
-    };
-    let sample = |sample: &Sample| Sample {
-        labels: sample.labels.iter().map(|(name, value)| (snake(name), value.clone())).collect(),
-        value: sample.value,
-    };
-    Family { name, samples: family.samples.iter().map(sample).collect(), ..*family }
+    }
 }
 
 /// A family for each sample that has a label: `num_partitions{state="active"}` is `state_active_num_partitions`.
@@ -94,8 +101,7 @@ fn with_tags_in_names(prefix: &str, family: &Family) -> Vec<Family> {
             named.entry(name).or_default().push(Sample::plain(sample.value));
         }
     }
-    let family = |(name, samples)| Family { name, samples, ..*family };
-    named.into_iter().map(family).collect()
+    named.into_iter().map(|(name, samples)| Family { name, samples, ..*family }).collect()
 }
 
 #[cfg(test)]

@@ -60,7 +60,9 @@ impl Table {
     /// In tests, if there is not a value for each column.
     pub fn add_text<const N: usize>(&mut self, labels: &[&str], values: [Option<f64>; N]) {
         debug_assert_eq!(N, self.columns.len(), "a value for each column");
-        labels.iter().for_each(|part| self.labels.push_str(part));
+        for part in labels {
+            self.labels.push_str(part);
+        }
         self.ends.push(self.labels.len());
         self.values.extend(values.map(|value| value.unwrap_or(f64::NAN)));
     }
@@ -97,8 +99,8 @@ pub fn labels(labels: &[(&str, &dyn Display)]) -> String {
 }
 
 fn write_labels(text: &mut String, labels: &[(&str, &dyn Display)]) {
-    for (at, (name, value)) in labels.iter().enumerate() {
-        if at > 0 {
+    for (index, (name, value)) in labels.iter().enumerate() {
+        if index > 0 {
             text.push(',');
         }
         write_label(text, name, value);

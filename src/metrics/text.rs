@@ -26,14 +26,16 @@ pub struct Exposition {
     families: String,
     tables: Vec<Table>,
     /// The columns of all tables, under each of their names.
-    columns: Vec<Named>,
-    /// The position in `columns`, and the row, of the next value.
-    at: (usize, usize),
+    columns: Vec<NamedColumn>,
+    /// The index in `columns` of the next value to write.
+    next_column: usize,
+    /// The row of the next value to write.
+    next_row: usize,
 }
 
 /// A table column under one of its exposed names.
 #[derive(Debug)]
-struct Named {
+struct NamedColumn {
     name: String,
     table: usize,
     column: usize,
@@ -44,7 +46,7 @@ impl Exposition {
         Self::with_names(page, spellings::other_name)
     }
 
-    /// With the names of Strimzi's metrics reporter as the other ones.
+    /// Like [`Self::new`], but the second names of series are those of Strimzi's metrics reporter.
     pub(super) fn like_reporter(page: Page) -> Self {
         Self::with_names(page, spellings::reporters_name)
     }
@@ -52,37 +54,39 @@ impl Exposition {
     fn with_names(page: Page, other_name: OtherName) -> Self {
         let mut families = String::new();
         for family in page.families.into_iter().filter(|family| !family.samples.is_empty()) {
-            let others = spellings::relabelled(&family);
+            let aliases = spellings::relabelled(&family);
             write_family(&mut families, family, other_name);
-            others.into_iter().for_each(|other| write_family(&mut families, other, other_name));
-        }
-        let mut columns = Vec::new();
-        for (at, table) in page.tables.iter().enumerate() {
-            for (column, (name, _)) in table.columns().iter().enumerate() {
-                let names = [Some((*name).to_owned()), other_name(name, table.is_counter)];
-                columns.extend(names.into_iter().flatten().map(|name| Named {
-                    name,
-                    table: at,
-                    column,
-                }));
+            for alias in aliases {
+                write_family(&mut families, alias, other_name);
             }
         }
-        Self { families, tables: page.tables, columns, at: (0, 0) }
+
+        let mut columns = Vec::new();
+        for (table_index, table) in page.tables.iter().enumerate() {
+            for (column, (name, _)) in table.columns().iter().enumerate() {
+                let names = [Some((*name).to_owned()), other_name(name, table.is_counter)];
+                for name in names.into_iter().flatten() {
+                    columns.push(NamedColumn { name, table: table_index, column });
+                }
+            }
+        }
+        Self { families, tables: page.tables, columns, next_column: 0, next_row: 0 }
     }
 
     /// Appends the next chunk of the scrape response to `text`; nothing at the end.
     pub fn write(&mut self, text: &mut String) {
         text.push_str(&std::mem::take(&mut self.families));
-        let (mut at, mut row) = self.at;
-        while let Some(named) = self.columns.get(at)
+        while let Some(named) = self.columns.get(self.next_column)
             && text.len() < PIECE_BYTES
         {
-            match write_column(text, &self.tables[named.table], named, row) {
-                Some(next) => row = next,
-                None => (at, row) = (at + 1, 0),
+            match write_column(text, &self.tables[named.table], named, self.next_row) {
+                Some(row) => self.next_row = row,
+                None => {
+                    self.next_column += 1;
+                    self.next_row = 0;
+                }
             }
         }
-        self.at = (at, row);
     }
 
     /// The whole scrape response as one string.
@@ -106,6 +110,7 @@ fn write_family(text: &mut String, family: Family, other_name: OtherName) {
     let other = other_name(&name, is_counter).map(|other| (other, is_counter));
     // Some parsers add `_total` to the name of each counter, and would then find the same series twice.
     let is_counter = is_counter && !spellings::has_total_twin(&name);
+
     let mut family = MetricFamily::default();
     family.set_help(help.to_owned());
     family.set_metric(samples.into_iter().map(metric).collect());
@@ -136,14 +141,21 @@ fn metric(sample: Sample) -> Metric {
 }
 
 /// Writes a column's values from a row on. Returns the row to resume at if the output chunk fills up first.
-fn write_column(text: &mut String, table: &Table, named: &Named, from: usize) -> Option<usize> {
-    let (name, (_, help)) = (&named.name, table.columns()[named.column]);
+fn write_column(
+    text: &mut String,
+    table: &Table,
+    named: &NamedColumn,
+    from: usize,
+) -> Option<usize> {
+    let name = &named.name;
+    let (_, help) = table.columns()[named.column];
     let mut rows = table.rows(named.column, from).peekable();
     if from == 0 && rows.peek().is_some() {
         let kind = if table.is_counter { "counter" } else { "gauge" };
         // Writing to a string cannot fail.
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
     }
+
     for (row, labels, value) in rows {
         text.push_str(name);
         if !labels.is_empty() {
@@ -174,11 +186,11 @@ fn write_value(text: &mut String, value: f64) {
 fn write_whole(text: &mut String, value: i64) {
     // A buffer for the 20 digits of the largest number, and the newline.
     let mut line = [b'\n'; 21];
-    let mut at = 20;
+    let mut start = 20;
     let mut rest = value.unsigned_abs();
     loop {
-        at -= 1;
-        line[at] = b'0' + (rest % 10) as u8;
+        start -= 1;
+        line[start] = b'0' + (rest % 10) as u8;
         rest /= 10;
         if rest == 0 {
             break;
@@ -187,7 +199,7 @@ fn write_whole(text: &mut String, value: i64) {
     if value < 0 {
         text.push('-');
     }
-    text.push_str(std::str::from_utf8(&line[at..]).unwrap_or_default());
+    text.push_str(std::str::from_utf8(&line[start..]).unwrap_or_default());
 }
 
 #[cfg(test)]

@@ -138,18 +138,18 @@ impl TieringMetrics {
 
     #[rustfmt::skip]
     fn gauges(&self, now: Millis, readers: i32, tasks: i32) -> Vec<Family> {
-        let idle = |busy: &AtomicU64, all: i32| (1.0 - read(busy) / f64::from(all.max(1))).max(0.0);
+        let idle = |busy: &AtomicU64, limit: i32| (1.0 - read(busy) / f64::from(limit.max(1))).max(0.0);
         let recent = |times: &Mutex<Recent>| times.lock().average_and_max(now).unwrap_or_default();
-        let fetch = recent(&self.fetch_throttle);
-let copy = recent(&self.copy_throttle);
+        let (fetch_avg, fetch_max) = recent(&self.fetch_throttle);
+        let (copy_avg, copy_max) = recent(&self.copy_throttle);
         let rows = [
             ("kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidlepercent", "The idle share of the slots for upload and expiration tasks.", idle(&self.tasks_busy, tasks)),
             ("kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidlepercent", "The share of `remote.log.reader.threads` that is free.", idle(&self.readers_busy, readers)),
             ("kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize", "Queued reads of remote segments.", read(&self.reader_queue)),
-            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_avg", "Recent average time for which the quota throttled remote reads, in ms.", fetch.0),
-            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_max", "Recent longest time for which the quota throttled remote reads, in ms.", fetch.1),
-            ("kafka_server_remotelogmanager_remote_copy_throttle_time_avg", "Recent average time for which the quota throttled uploads, in ms.", copy.0),
-            ("kafka_server_remotelogmanager_remote_copy_throttle_time_max", "Recent longest time for which the quota throttled uploads, in ms.", copy.1),
+            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_avg", "Recent average time for which the quota throttled remote reads, in ms.", fetch_avg),
+            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_max", "Recent longest time for which the quota throttled remote reads, in ms.", fetch_max),
+            ("kafka_server_remotelogmanager_remote_copy_throttle_time_avg", "Recent average time for which the quota throttled uploads, in ms.", copy_avg),
+            ("kafka_server_remotelogmanager_remote_copy_throttle_time_max", "Recent longest time for which the quota throttled uploads, in ms.", copy_max),
         ];
         rows.map(|(name, help, value)| Family::gauge(name, help, value)).into()
     }

@@ -61,7 +61,7 @@ impl TopicCounts {
         add(&self.failed_fetch_requests, 1);
     }
 
-    const fn all(&self) -> [&AtomicU64; 9] {
+    const fn counters(&self) -> [&AtomicU64; 9] {
         [
             &self.bytes_in,
             &self.bytes_out,
@@ -76,17 +76,17 @@ impl TopicCounts {
     }
 
     fn values(&self) -> [u64; 9] {
-        self.all().map(|counter| counter.load(Ordering::Relaxed))
+        self.counters().map(|counter| counter.load(Ordering::Relaxed))
     }
 
-    fn take_in(&self, other: &Self) {
-        for (counter, more) in self.all().into_iter().zip(other.values()) {
-            counter.fetch_add(more, Ordering::Relaxed);
+    fn absorb(&self, other: &Self) {
+        for (counter, value) in self.counters().into_iter().zip(other.values()) {
+            counter.fetch_add(value, Ordering::Relaxed);
         }
     }
 }
 
-/// Kafka's series of `BrokerTopicMetrics`, in the order of [`TopicCounts::all`].
+/// Kafka's series of `BrokerTopicMetrics`, in the order of [`TopicCounts::counters`].
 const COLUMNS: &[Column] = &[
     ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of records received from producers."),
     ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of records sent to consumers."),
@@ -116,7 +116,7 @@ const COLUMNS: &[Column] = &[
 pub struct TopicMetrics {
     by_topic: RwLock<HashMap<String, Arc<TopicCounts>>>,
     /// The counts of deleted topics, kept so that the all-topic totals never shrink.
-    gone: TopicCounts,
+    deleted: TopicCounts,
     /// Records without a key for compacted topics.
     keyless: AtomicU64,
     /// Batches with a wrong CRC.
@@ -137,7 +137,7 @@ impl TopicMetrics {
     /// Removes the series of a deleted topic.
     pub fn forget(&self, topic: &str) {
         if let Some(counts) = self.by_topic.write().remove(topic) {
-            self.gone.take_in(&counts);
+            self.deleted.absorb(&counts);
         }
     }
 
@@ -177,18 +177,23 @@ impl TopicMetrics {
 
     /// The series, each as a total and by topic.
     pub(super) fn page(&self) -> Page {
-        let (by_topic, mut table) = (self.by_topic.read(), Table::of_counters(COLUMNS));
-        let mut sums = self.gone.values();
-        let cells = |values: [u64; 9]| values.map(|one| Some(one as f64));
+        let by_topic = self.by_topic.read();
+        let mut sums = self.deleted.values();
         let rows: Vec<_> =
             by_topic.iter().map(|(topic, counts)| (topic, counts.values())).collect();
         for (_, values) in &rows {
-            sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+            for (sum, value) in sums.iter_mut().zip(values) {
+                *sum += value;
+            }
         }
+
+        let cells = |values: [u64; 9]| values.map(|value| Some(value as f64));
+        let mut table = Table::of_counters(COLUMNS);
         table.add(&[], cells(sums));
         for (topic, values) in rows {
             table.add(&[("topic", topic)], cells(values));
         }
+
         // Always 0. Kafka keeps this metric too, though it has not down-converted records since 4.0.
         let mut families = vec![Family::counter(
             "kafka_server_brokertopicmetrics_fetchmessageconversions_total",

@@ -69,31 +69,34 @@ impl TransactionMetrics {
     fn quantiles(&self, counts: &Counts, now: Millis) -> Vec<Sample> {
         let mut moments = self.moments.lock();
         let moments = moments.get_or_insert([(0, [0; histogram::BUCKETS]); 2]);
-        let lately = histogram::since(&moments[0].1, counts);
+        let recent = histogram::since(&moments[0].1, counts);
         if now.saturating_sub(moments[1].0) >= WINDOW_MS {
             moments.swap(0, 1);
             moments[1] = (now, *counts);
         }
-        let sample = |quantile: &str| {
-            Sample::of(
-                "quantile",
-                quantile,
-                histogram::quantile_ms(&lately, quantile.parse().unwrap_or(0.5)),
-            )
-        };
-        QUANTILES.into_iter().map(sample).collect()
+
+        QUANTILES
+            .into_iter()
+            .map(|quantile| {
+                let value = histogram::quantile_ms(&recent, quantile.parse().unwrap_or(0.5));
+                Sample::of("quantile", quantile, value)
+            })
+            .collect()
     }
 
+    /// The series of verifications and of end markers, under Kafka's names where it has them.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let counts = self.verifications.counts();
         let verification = |name: &str| format!("kafka_server_addpartitionstotxnmanager_{name}");
         let channel = |name: &str| {
             format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{name}")
         };
-        let waits = |name: String, help, count: &AtomicUsize| {
+        let waiting_gauge = |name: String, help, count: &AtomicUsize| {
             Family::gauge(&name, help, count.load(Ordering::Relaxed) as f64)
         };
-        let took = "How long coordinators took to confirm a transaction's partition, in ms.";
+        let duration_help =
+            "How long coordinators took to confirm a transaction's partition, in ms.";
+
         vec![
             Family::counter(
                 &verification("verificationfailurerate_count"),
@@ -107,21 +110,25 @@ impl TransactionMetrics {
             ),
             Family::counter(
                 &verification("verificationtimems_sum"),
-                took,
+                duration_help,
                 self.verifications.sum_ms(),
             ),
-            Family::gauges(&verification("verificationtimems"), took, self.quantiles(&counts, now)),
-            waits(
+            Family::gauges(
+                &verification("verificationtimems"),
+                duration_help,
+                self.quantiles(&counts, now),
+            ),
+            waiting_gauge(
                 channel("unknowndestinationqueuesize"),
                 "Ended transactions with a partition that has no leader.",
                 &self.without_leader,
             ),
-            waits(
+            waiting_gauge(
                 channel("logappendretryqueuesize"),
                 "Ended transactions with a marker that is sent again.",
                 &self.retried,
             ),
-            waits(
+            waiting_gauge(
                 "vltava_transaction_markers_under_way".to_owned(),
                 "Ended transactions whose markers are being written.",
                 &self.under_way,
