@@ -3,39 +3,59 @@
 use crate::layout::{Assignment, Layout};
 use vltava_protocol::types::NodeId;
 
-/// The partitions with fewer replicas than `factor` of their topic, with further ones in the emptiest racks and
-/// `brokers`. The error names a partition that cannot have them.
+/// A broker that may get new replicas.
+struct Candidate {
+    id: NodeId,
+    replica_count: usize,
+    free_bytes: u64,
+}
+
+/// Returns the new replicas of each partition that has fewer than `factor` gives for its topic.
+///
+/// Each added replica goes to one of `brokers`: in the rack with the fewest replicas of the
+/// partition, the broker with the fewest replicas, among those with room for twice the partition.
+/// The error names a partition that cannot get enough replicas.
 pub fn raised(
     layout: &Layout,
     brokers: impl Iterator<Item = NodeId>,
     factor: impl Fn(&str) -> Option<usize>,
 ) -> Result<Assignment, String> {
-    let open = brokers.filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
-    let room = |id| layout.room.get(&id).copied().unwrap_or(u64::MAX);
-    let mut open: Vec<_> = open.map(|id| (id, layout.hosted(id).count(), room(id))).collect();
+    let mut candidates: Vec<_> = brokers
+        .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id))
+        .map(|id| Candidate {
+            id,
+            replica_count: layout.hosted(id).count(),
+            free_bytes: layout.room.get(&id).copied().unwrap_or(u64::MAX),
+        })
+        .collect();
+
     let mut targets = Assignment::new();
-    for (place, partition) in &layout.partitions {
-        let Some(factor) = factor(&place.topic) else { continue };
+    for (name, partition) in &layout.partitions {
+        let Some(factor) = factor(&name.topic) else { continue };
         let mut replicas = partition.replicas.clone();
         while replicas.len() < factor {
-            let fitting = open
+            let best = candidates
                 .iter_mut()
-                .filter(|(id, _, room)| !replicas.contains(id) && *room / 2 > partition.bytes);
-            let best =
-                fitting.min_by_key(|(id, count, _)| (in_rack(layout, &replicas, *id), *count));
-            let lacking = || format!("{place} needs a leader, and {factor} brokers with room");
-            let (id, count, room) =
-                best.filter(|_| partition.leader.is_some()).ok_or_else(lacking)?;
-            *count = *count + 1;
-            *room = *room - partition.bytes;
-            replicas.push(*id);
-            targets.insert(place.clone(), replicas.clone());
+                .filter(|broker| {
+                    !replicas.contains(&broker.id) && broker.free_bytes / 2 > partition.bytes
+                })
+                .min_by_key(|broker| (in_rack(layout, &replicas, broker.id), broker.replica_count));
+            // Without a leader, a new replica could not copy the records.
+            let broker = match best {
+                Some(broker) if partition.leader.is_some() => broker,
+                _ => return Err(format!("{name} needs a leader, and {factor} brokers with room")),
+            };
+
+            broker.replica_count += 1;
+            broker.free_bytes -= partition.bytes;
+            replicas.push(broker.id);
+            targets.insert(name.clone(), replicas.clone());
         }
     }
     Ok(targets)
 }
 
-/// The number of replicas in the rack of a broker.
+/// The number of `replicas` that are in the rack of broker `id`.
 pub fn in_rack(layout: &Layout, replicas: &[NodeId], id: NodeId) -> usize {
     let rack = |id: &NodeId| layout.brokers.get(id).map(|broker| &broker.rack);
     replicas.iter().filter(|other| rack(other) == rack(&id)).count()

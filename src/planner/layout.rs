@@ -73,8 +73,12 @@ impl Layout {
         }
         for partition in self.partitions.values_mut() {
             let in_sync = partition.in_sync.clone();
-            let is_in = |id: &&NodeId| nodes.contains(id) || in_sync.contains(id);
-            partition.in_sync = partition.replicas.iter().filter(is_in).copied().collect();
+            partition.in_sync = partition
+                .replicas
+                .iter()
+                .copied()
+                .filter(|id| nodes.contains(id) || in_sync.contains(id))
+                .collect();
             partition.offline.retain(|id| !nodes.contains(id));
             partition.leader = partition.leader.or(partition.in_sync.first().copied());
         }
@@ -97,8 +101,7 @@ impl Layout {
         partition: &Partition,
         id: NodeId,
     ) -> impl Iterator<Item = NodeId> {
-        let others = partition.in_sync.iter().copied().filter(move |other| *other != id);
-        others.filter(|other| self.serves(*other))
+        partition.in_sync.iter().copied().filter(move |&other| other != id && self.serves(other))
     }
 
     /// The number of partitions for which each serving broker is the preferred leader.
@@ -115,7 +118,8 @@ impl Layout {
 }
 
 impl Layout {
-    /// For tests: brokers with the ids from 1 on, all in sync, and partitions of 1 GB with these replicas.
+    /// A layout for tests: a broker in each of `racks`, with the ids from 1 on, and a partition of
+    /// 1 GB for each list of `replicas`, all in sync.
     pub fn of(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
         let broker = |(id, rack): (NodeId, &&str)| {
             let rack = (!rack.is_empty()).then(|| (*rack).to_owned());
@@ -132,6 +136,7 @@ impl Layout {
             };
             (TopicPartition::new("t", number), partition)
         };
+
         Self {
             cordoned: BTreeSet::new(),
             room: BTreeMap::new(),

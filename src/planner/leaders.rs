@@ -16,26 +16,33 @@ struct Graph {
     edges: BTreeMap<(NodeId, NodeId), BTreeSet<usize>>,
 }
 
-/// Changes the order of the replicas of the partitions `free`, until no leadership can move to a broker that has at
-/// least two fewer. Only `able` brokers are to lead.
+/// Reorders the replicas of the partitions whose indexes are in `reorderable`, until no preferred
+/// leadership can move to a broker that has at least two fewer. Only brokers in `eligible` are to
+/// lead.
 pub(super) fn spread(
     partitions: &mut [Placed<'_>],
-    free: &BTreeSet<usize>,
-    able: &BTreeSet<NodeId>,
+    reorderable: &BTreeSet<usize>,
+    eligible: &BTreeSet<NodeId>,
 ) {
-    let mut graph = Graph { led: able.iter().map(|id| (*id, 0)).collect(), edges: BTreeMap::new() };
+    let mut graph =
+        Graph { led: eligible.iter().map(|id| (*id, 0)).collect(), edges: BTreeMap::new() };
     for partition in partitions.iter() {
         if let Some(count) = partition.replicas.first().and_then(|id| graph.led.get_mut(id)) {
             *count += 1;
         }
     }
-    for &index in free {
+
+    // First give each partition an eligible preferred leader, and add it to the graph.
+    for &index in reorderable {
         let replicas = &mut partitions[index].replicas;
-        let is_led = replicas.first().is_some_and(|id| able.contains(id));
-        let led = |id: &NodeId| graph.led.get(id).copied();
-        let fewest = replicas.iter().copied().filter(|id| able.contains(id)).min_by_key(led);
-        let Some(next) = fewest else { continue };
-        if !is_led {
+        let has_eligible_leader = replicas.first().is_some_and(|id| eligible.contains(id));
+        let least_loaded = replicas
+            .iter()
+            .copied()
+            .filter(|id| eligible.contains(id))
+            .min_by_key(|id| graph.led.get(id).copied());
+        let Some(next) = least_loaded else { continue };
+        if !has_eligible_leader {
             // The previous preferred leader moves to the end of the list.
             replicas.retain(|id| *id != next);
             replicas.rotate_left(1);
@@ -44,14 +51,17 @@ pub(super) fn spread(
         }
         graph.connect(index, replicas);
     }
+
     while let Some(path) = graph.path() {
         for (from, to) in path {
-            graph.pass(partitions, from, to);
+            graph.transfer_leadership(partitions, from, to);
         }
     }
 }
 
 impl Graph {
+    /// Adds the edges of partition `index`, from its preferred leader to its other eligible
+    /// replicas.
     fn connect(&mut self, index: usize, replicas: &[NodeId]) {
         let Some((leader, others)) = replicas.split_first() else { return };
         for other in others.iter().filter(|other| self.led.contains_key(other)) {
@@ -69,13 +79,13 @@ impl Graph {
     }
 
     /// Has broker `to` lead a partition that `from` leads.
-    fn pass(&mut self, partitions: &mut [Placed<'_>], from: NodeId, to: NodeId) {
+    fn transfer_leadership(&mut self, partitions: &mut [Placed<'_>], from: NodeId, to: NodeId) {
         let edge = self.edges.get(&(from, to));
         let Some(&index) = edge.and_then(BTreeSet::first) else { return };
         let replicas = &mut partitions[index].replicas;
         self.disconnect(index, replicas);
-        if let Some(place) = replicas.iter().position(|id| *id == to) {
-            replicas.swap(0, place);
+        if let Some(position) = replicas.iter().position(|id| *id == to) {
+            replicas.swap(0, position);
         }
         self.connect(index, replicas);
         *self.led.entry(from).or_default() -= 1;
@@ -87,21 +97,26 @@ impl Graph {
         let mut starts: Vec<_> = self.led.iter().map(|(id, count)| (*count, *id)).collect();
         starts.sort_unstable();
         let least = starts.first().map_or(0, |(count, _)| *count);
-        let far = starts.iter().rev().take_while(|(count, _)| *count >= least + 2);
-        far.into_iter().find_map(|(count, start)| self.path_from(*start, *count))
+        starts
+            .iter()
+            .rev()
+            .take_while(|(count, _)| *count >= least + 2)
+            .find_map(|(count, start)| self.path_from(*start, *count))
     }
 
+    /// Searches breadth first from `start`, which leads `count` partitions, for a broker that leads
+    /// at least two fewer.
     fn path_from(&self, start: NodeId, count: usize) -> Option<Vec<(NodeId, NodeId)>> {
-        let mut before = BTreeMap::from([(start, start)]);
+        let mut predecessors = BTreeMap::from([(start, start)]);
         let mut queue = VecDeque::from([start]);
-        while let Some(at) = queue.pop_front() {
-            if self.led.get(&at).is_some_and(|led| led + 2 <= count) {
-                return Some(trace(&before, start, at));
+        while let Some(current) = queue.pop_front() {
+            if self.led.get(&current).is_some_and(|led| led + 2 <= count) {
+                return Some(trace_path(&predecessors, start, current));
             }
-            let edges = self.edges.range((at, NodeId::MIN)..=(at, NodeId::MAX));
+            let edges = self.edges.range((current, NodeId::MIN)..=(current, NodeId::MAX));
             for ((_, next), _) in edges.filter(|(_, partitions)| !partitions.is_empty()) {
-                if !before.contains_key(next) {
-                    before.insert(*next, at);
+                if !predecessors.contains_key(next) {
+                    predecessors.insert(*next, current);
                     queue.push_back(*next);
                 }
             }
@@ -110,14 +125,19 @@ impl Graph {
     }
 }
 
-/// The hops from `start` to `end`. `before` maps each broker to its predecessor on the path.
-fn trace(before: &BTreeMap<NodeId, NodeId>, start: NodeId, end: NodeId) -> Vec<(NodeId, NodeId)> {
+/// The hops from `start` to `end`. `predecessors` maps each broker to the one before it on the
+/// path.
+fn trace_path(
+    predecessors: &BTreeMap<NodeId, NodeId>,
+    start: NodeId,
+    end: NodeId,
+) -> Vec<(NodeId, NodeId)> {
     let mut steps = Vec::new();
-    let mut at = end;
-    while at != start {
-        let Some(&from) = before.get(&at) else { break };
-        steps.push((from, at));
-        at = from;
+    let mut current = end;
+    while current != start {
+        let Some(&from) = predecessors.get(&current) else { break };
+        steps.push((from, current));
+        current = from;
     }
     steps.reverse();
     steps

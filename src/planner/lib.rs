@@ -6,9 +6,10 @@
 //! 4. Where the bytes still differ much, a large replica is exchanged for a small one.
 //! 5. The preferred leaders are spread, by another order of the same replicas.
 //!
-//! If brokers come or go, only the steps for these are taken, and no other partition changes. No replica moves to a
-//! broker that does not serve or lacks the room, and `racks` says which moves are safe. A partition without a leader
-//! stays as it is: nobody can copy its records, and its move would never end.
+//! If brokers come or go, only the steps for these brokers are taken, and no other partition
+//! changes. No replica moves to a broker that does not serve or lacks the room, and `racks` says
+//! which moves are safe. A partition without a leader stays as it is: nobody can copy its records,
+//! and its move would never end.
 //!
 //! The tools `rebalance` and `drain` take whole plans, in [`stages()`]. The healer takes a few moves at a time from the
 //! same `placement`.
@@ -55,31 +56,38 @@ pub struct Plan {
     pub stuck: BTreeSet<TopicPartition>,
 }
 
-/// The plan for a layout.
+/// Plans the moves that take `layout` to `goal`.
 pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
-    let mut led = layout.clone();
-    led.partitions.retain(|_, partition| partition.leader.is_some());
-    let mut plan = plan_led(&led, goal);
-    for (place, partition) in &layout.partitions {
+    let mut with_leaders = layout.clone();
+    with_leaders.partitions.retain(|_, partition| partition.leader.is_some());
+    let mut plan = plan_with_leaders(&with_leaders, goal);
+
+    for (name, partition) in &layout.partitions {
         let leaves = partition.replicas.iter().any(|id| goal.off.contains(id));
         if leaves && partition.leader.is_none() {
-            plan.stuck.insert(place.clone());
+            plan.stuck.insert(name.clone());
         }
     }
     plan
 }
 
 /// The plan for a layout whose partitions all have leaders.
-fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
+fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
     // A cordoned broker takes no replicas: it is about to be stopped, or was emptied.
-    let takes = |id: &NodeId| !layout.cordoned.contains(id) || goal.onto.contains(id);
-    let serving =
-        layout.brokers.iter().filter(|(id, broker)| broker.serves && takes(id)).map(|(id, _)| *id);
-    let open: BTreeSet<NodeId> = serving.filter(|id| !goal.off.contains(id)).collect();
-    let is_general = goal.onto.is_empty() && goal.off.is_empty();
+    let open: BTreeSet<NodeId> = layout
+        .brokers
+        .iter()
+        .filter(|(id, broker)| {
+            let is_cordoned = layout.cordoned.contains(id) && !goal.onto.contains(id);
+            broker.serves && !is_cordoned && !goal.off.contains(id)
+        })
+        .map(|(id, _)| *id)
+        .collect();
+
+    let is_full_rebalance = goal.onto.is_empty() && goal.off.is_empty();
     let mut placement = Placement::new(layout, open.clone());
-    let stuck = placement.leave(&goal.off, goal.ignores_racks);
-    if is_general {
+    let stuck = placement.empty_brokers(&goal.off, goal.ignores_racks);
+    if is_full_rebalance {
         placement.spread_racks();
         placement.balance_counts(&open);
         // Swapping two replicas to balance bytes may free space for a move that was impossible before.
@@ -89,16 +97,25 @@ fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
     } else {
         placement.balance_counts(&goal.onto);
     }
+
+    // Unless the whole cluster is rebalanced, only the affected partitions may get another
+    // preferred leader.
     let mut partitions = placement.into_partitions();
-    let is_changed = |(index, before): (usize, Vec<NodeId>)| {
-        let is_free = is_general || partitions[index].replicas != before || stuck.contains(&index);
-        is_free.then_some(index)
-    };
-    let before = || layout.partitions.values().map(|partition| partition.replicas.clone());
-    let free: BTreeSet<usize> = before().enumerate().filter_map(is_changed).collect();
-    leaders::spread(&mut partitions, &free, &open);
+    let mut reorderable = BTreeSet::new();
+    for (index, before) in layout.partitions.values().enumerate() {
+        let has_moved = partitions[index].replicas != before.replicas;
+        if is_full_rebalance || has_moved || stuck.contains(&index) {
+            reorderable.insert(index);
+        }
+    }
+    leaders::spread(&mut partitions, &reorderable, &open);
+
     let stuck = stuck.iter().map(|index| partitions[*index].name.clone()).collect();
-    let changed = partitions.into_iter().zip(before()).filter(|(now, old)| now.replicas != *old);
-    let targets = changed.map(|(now, _)| (now.name.clone(), now.replicas)).collect();
+    let targets = partitions
+        .into_iter()
+        .zip(layout.partitions.values())
+        .filter(|(after, before)| after.replicas != before.replicas)
+        .map(|(after, _)| (after.name.clone(), after.replicas))
+        .collect();
     Plan { targets, stuck }
 }

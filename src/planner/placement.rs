@@ -12,8 +12,9 @@ const GAP_MIN: u64 = 64 << 20;
 /// A byte gap between two brokers is not worth a move if it is below the average divided by this number.
 const GAP_PART: u64 = 5;
 
-/// The racks to which no replica of a broker can go. Without this, each move would search all brokers of other racks.
-type Closed = BTreeMap<NodeId, Vec<Option<Rack>>>;
+/// For each broker, the racks to which none of its replicas can go. Without this cache, each move
+/// would search all brokers of those racks again.
+type ClosedRacks = BTreeMap<NodeId, Vec<Option<Rack>>>;
 
 /// A partition with its planned replicas.
 #[derive(Debug)]
@@ -29,16 +30,18 @@ pub(super) struct Placed<'a> {
     topic: usize,
 }
 
+/// The planned replicas on one broker.
 #[derive(Debug, Default)]
 struct Load {
     /// The indexes of the partitions with a replica on this broker.
     held: BTreeSet<usize>,
     bytes: u64,
     /// The number of replicas, by topic index.
-    of_topic: BTreeMap<usize, usize>,
+    by_topic: BTreeMap<usize, usize>,
 }
 
-/// The planned placement of all replicas, with each broker's load.
+/// The planned placement of all replicas, with each broker's load. Partitions are named by their
+/// index in the order of the layout.
 #[derive(Debug)]
 pub struct Placement<'a> {
     partitions: Vec<Placed<'a>>,
@@ -56,17 +59,18 @@ impl<'a> Placement<'a> {
         let racks = Racks::new(layout);
         // The partitions of a topic follow each other.
         let mut topic = 0;
-        let mut latest = "";
+        let mut previous_topic = "";
         let mut placed = Vec::with_capacity(layout.partitions.len());
         for (name, partition) in &layout.partitions {
-            topic += usize::from(name.topic != latest);
-            latest = &name.topic;
+            topic += usize::from(name.topic != previous_topic);
+            previous_topic = &name.topic;
             let replicas = partition.replicas.clone();
             let bytes = partition.bytes;
             let lagging = partition.lagging();
             let limit = racks.limit(&replicas);
             placed.push(Placed { name, replicas, lagging, limit, bytes, topic });
         }
+
         let mut placement = Self {
             partitions: placed,
             loads: open.iter().map(|id| (*id, Load::default())).collect(),
@@ -76,7 +80,7 @@ impl<'a> Placement<'a> {
         };
         for index in 0..placement.partitions.len() {
             for id in placement.partitions[index].replicas.clone() {
-                placement.hold(index, id);
+                placement.add_load(index, id);
             }
         }
         placement
@@ -86,20 +90,20 @@ impl<'a> Placement<'a> {
         self.partitions
     }
 
-    fn hold(&mut self, index: usize, id: NodeId) {
+    fn add_load(&mut self, index: usize, id: NodeId) {
         let Placed { bytes, topic, .. } = self.partitions[index];
         let load = self.loads.entry(id).or_default();
         load.held.insert(index);
         load.bytes += bytes;
-        *load.of_topic.entry(topic).or_default() += 1;
+        *load.by_topic.entry(topic).or_default() += 1;
     }
 
-    fn release(&mut self, index: usize, id: NodeId) {
+    fn remove_load(&mut self, index: usize, id: NodeId) {
         let Placed { bytes, topic, .. } = self.partitions[index];
         let load = self.loads.entry(id).or_default();
         load.held.remove(&index);
         load.bytes -= bytes;
-        *load.of_topic.entry(topic).or_default() -= 1;
+        *load.by_topic.entry(topic).or_default() -= 1;
     }
 
     /// Moves a partition's replica from `from` to `to`, keeping its position in the replica list.
@@ -109,8 +113,8 @@ impl<'a> Placement<'a> {
                 *id = to;
             }
         }
-        self.release(index, from);
-        self.hold(index, to);
+        self.remove_load(index, from);
+        self.add_load(index, to);
         // The replica that leaves makes no room: it stays until its move has ended.
         let bytes = self.partitions[index].bytes;
         self.room.entry(to).and_modify(|room| *room = room.saturating_sub(bytes));
@@ -155,15 +159,21 @@ impl<'a> Placement<'a> {
         self.can_take(index, to) && self.racks.keeps_limit(self.shift(index, from, to), limit)
     }
 
-    /// Empties brokers, the largest replicas first. Returns the partitions that no other broker can take.
-    pub(super) fn leave(&mut self, off: &BTreeSet<NodeId>, ignores_racks: bool) -> BTreeSet<usize> {
-        let held = |id: &NodeId| self.loads.get(id).map(|load| (*id, &load.held));
-        let mut leaving: Vec<(usize, NodeId)> = off
-            .iter()
-            .filter_map(held)
-            .flat_map(|(id, held)| held.iter().map(move |index| (*index, id)))
-            .collect();
+    /// Empties the brokers `off`, the largest replicas first. Returns the partitions that no other
+    /// broker can take.
+    pub(super) fn empty_brokers(
+        &mut self,
+        off: &BTreeSet<NodeId>,
+        ignores_racks: bool,
+    ) -> BTreeSet<usize> {
+        let mut leaving: Vec<(usize, NodeId)> = Vec::new();
+        for &id in off {
+            if let Some(load) = self.loads.get(&id) {
+                leaving.extend(load.held.iter().map(|&index| (index, id)));
+            }
+        }
         leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
+
         let mut stuck = BTreeSet::new();
         for (index, from) in leaving {
             let fits = |to| {
@@ -193,8 +203,9 @@ impl<'a> Placement<'a> {
     ) -> Option<NodeId> {
         let others = self.open.iter().copied().filter(|to| !self.has(index, *to) && admits(*to));
         others.min_by_key(|to| {
-            let beside = self.racks.beside(&self.partitions[index].replicas, from, *to);
-            (beside, self.held(*to), self.bytes(*to), *to)
+            let in_same_rack =
+                self.racks.count_in_rack(&self.partitions[index].replicas, from, *to);
+            (in_same_rack, self.held(*to), self.bytes(*to), *to)
         })
     }
 
@@ -207,58 +218,74 @@ impl<'a> Placement<'a> {
         }
     }
 
+    /// A move, as source and target, of a replica of partition `index` to a rack with fewer of its
+    /// replicas. Prefers the emptiest target, then the fullest source.
     fn move_to_emptier_rack(&self, index: usize) -> Option<(NodeId, NodeId)> {
+        if self.racks.is_empty() {
+            return None;
+        }
         let replicas = &self.partitions[index].replicas;
-        let beside = |from: NodeId, id: NodeId| self.racks.beside(replicas, from, id);
-        let crowded = replicas.iter().filter(|id| !self.racks.is_empty() && beside(**id, **id) > 0);
-        let moves = crowded.flat_map(|from| self.open.iter().map(move |to| (*from, *to)));
-        let better = moves.filter(|(from, to)| {
-            beside(*from, *to) < beside(*from, *from) && self.may_move(index, *from, *to)
-        });
-        better.min_by_key(|(from, to)| (self.held(*to), Reverse(self.held(*from)), *to, *from))
+        // The other replicas that the one from `from` would have in its rack if it were on `id`.
+        let rack_mates = |from: NodeId, id: NodeId| self.racks.count_in_rack(replicas, from, id);
+        replicas
+            .iter()
+            .filter(|&&from| rack_mates(from, from) > 0)
+            .flat_map(|&from| self.open.iter().map(move |&to| (from, to)))
+            .filter(|&(from, to)| {
+                rack_mates(from, to) < rack_mates(from, from) && self.may_move(index, from, to)
+            })
+            .min_by_key(|&(from, to)| (self.held(to), Reverse(self.held(from)), to, from))
     }
 
     /// Moves replicas to the brokers `onto` until these have as many as the others, or an average share.
     pub(super) fn balance_counts(&mut self, onto: &BTreeSet<NodeId>) {
-        let all: usize = self.open.iter().map(|id| self.held(*id)).sum();
-        let share = all.div_ceil(self.open.len().max(1));
+        let total: usize = self.open.iter().map(|id| self.held(*id)).sum();
+        let share = total.div_ceil(self.open.len().max(1));
         // A move may make an excluded rack usable again, so repeat until a pass moves nothing.
         let mut is_changed = true;
-        while std::mem::take(&mut is_changed) {
-            let mut closed = Closed::new();
-            while let Some((index, from, to)) = self.levelling_move(onto, share, &mut closed) {
+        while is_changed {
+            is_changed = false;
+            let mut closed = ClosedRacks::new();
+            while let Some((index, from, to)) = self.find_levelling_move(onto, share, &mut closed) {
                 self.replace(index, from, to);
                 is_changed = true;
             }
         }
     }
 
-    fn levelling_move(
+    /// Finds the next move that evens out the numbers of replicas, as partition, source and target.
+    /// The source is the fullest broker possible. The target is the emptiest broker of `onto` that
+    /// is below its `share`, and has at least two replicas fewer than the source.
+    fn find_levelling_move(
         &self,
         onto: &BTreeSet<NodeId>,
         share: usize,
-        closed: &mut Closed,
+        closed: &mut ClosedRacks,
     ) -> Option<(usize, NodeId, NodeId)> {
         let mut sources: Vec<_> = self.open.iter().map(|id| (self.held(*id), *id)).collect();
         sources.sort_by_key(|(count, id)| (Reverse(*count), *id));
-        let is_target = |(count, id): &&(usize, NodeId)| *count < share && onto.contains(id);
         let targets: Vec<_> = sources
             .iter()
             .rev()
-            .filter(is_target)
-            .map(|(count, id)| (*count, *id, self.racks.of(*id)))
+            .filter(|(count, id)| *count < share && onto.contains(id))
+            .map(|(count, id)| (*count, *id, self.racks.rack_index(*id)))
             .collect();
-        for &(most, from) in &sources {
+
+        for &(source_count, from) in &sources {
             let closed = closed.entry(from).or_default();
-            for &(_, to, rack) in targets.iter().take_while(|(least, ..)| least + 2 <= most) {
+            for &(_, to, rack) in
+                targets.iter().take_while(|(target_count, ..)| target_count + 2 <= source_count)
+            {
                 if closed.contains(&rack) {
                     continue;
                 }
                 if let Some(index) = self.choose(from, to, |_| true) {
                     return Some((index, from, to));
                 }
-                let loses = |index| !self.racks.keeps_spread(self.shift(index, from, to));
-                if self.indices(from).into_iter().all(loses) {
+                // If the rack rules forbid every move to this broker, they do so for its whole
+                // rack.
+                let harms_spread = |index| !self.racks.keeps_spread(self.shift(index, from, to));
+                if self.indices(from).into_iter().all(harms_spread) {
                     closed.push(rack);
                 }
             }
@@ -266,26 +293,30 @@ impl<'a> Placement<'a> {
         None
     }
 
-    /// The replica whose move evens out the bytes best. Among similar ones, that of the topic with the most replicas at
-    /// the source, and then the smallest.
+    /// Chooses the partition whose replica should move from `from` to `to`, among those that
+    /// `admits` accepts: the move that evens out the bytes best. Among similar moves it prefers the
+    /// topic of which the source has the most replicas compared with the target, and then the
+    /// smallest replica.
     pub fn choose(
         &self,
         from: NodeId,
         to: NodeId,
         admits: impl Fn(usize) -> bool,
     ) -> Option<usize> {
-        let bytes: u64 = self.open.iter().map(|id| self.bytes(*id)).sum();
-        let average = bytes / self.open.len().max(1) as u64;
+        let total_bytes: u64 = self.open.iter().map(|id| self.bytes(*id)).sum();
+        let average = total_bytes / self.open.len().max(1) as u64;
         let source = self.loads.get(&from)?;
         let target = self.loads.get(&to)?;
+
         let mut best: Option<(u64, Reverse<usize>, u64, usize)> = None;
         for &index in &source.held {
             let Placed { bytes, topic, .. } = self.partitions[index];
-            let uneven =
+            let imbalance =
                 (source.bytes - bytes).abs_diff(average) + (target.bytes + bytes).abs_diff(average);
-            let on = |load: &Load| load.of_topic.get(&topic).copied().unwrap_or(0);
-            let crowded = Reverse((on(source) + 1).saturating_sub(on(target)));
-            let key = (uneven / (average / 20 + 1), crowded, bytes, index);
+            let topic_count = |load: &Load| load.by_topic.get(&topic).copied().unwrap_or(0);
+            let topic_surplus = (topic_count(source) + 1).saturating_sub(topic_count(target));
+            // Imbalances count as similar in steps of 5 % of the average.
+            let key = (imbalance / (average / 20 + 1), Reverse(topic_surplus), bytes, index);
             // The rack check is the most expensive, so it runs only for a better candidate.
             let is_better = best.is_none_or(|best| key < best);
             if is_better && self.may_move(index, from, to) && admits(index) {
@@ -295,10 +326,11 @@ impl<'a> Placement<'a> {
         best.map(|(.., index)| index)
     }
 
-    /// Exchanges large replicas for small ones until no two brokers differ much. Returns whether there were any.
+    /// Exchanges large replicas for small ones until no two brokers differ much in bytes. Returns
+    /// whether it has exchanged any.
     pub(super) fn balance_bytes(&mut self) -> bool {
         let mut is_changed = false;
-        while let Some((large, heavy, small, light)) = self.exchange() {
+        while let Some((large, heavy, small, light)) = self.find_exchange() {
             self.replace(large, heavy, light);
             self.replace(small, light, heavy);
             is_changed = true;
@@ -306,35 +338,45 @@ impl<'a> Placement<'a> {
         is_changed
     }
 
-    fn exchange(&self) -> Option<(usize, NodeId, usize, NodeId)> {
+    /// Finds a useful exchange between two brokers whose bytes differ much, the most different
+    /// first. Returns the large partition with its broker, and the small partition with its broker.
+    fn find_exchange(&self) -> Option<(usize, NodeId, usize, NodeId)> {
         let mut brokers: Vec<_> = self.open.iter().map(|id| (self.bytes(*id), *id)).collect();
         brokers.sort_unstable();
         let bytes: u64 = brokers.iter().map(|(bytes, _)| bytes).sum();
         let gap_min = GAP_MIN.max(bytes / brokers.len().max(1) as u64 / GAP_PART);
-        brokers.iter().rev().find_map(|(most, heavy)| {
-            let lighter = brokers.iter().take_while(|(least, _)| least + gap_min < *most);
-            lighter.into_iter().find_map(|(least, light)| {
-                let (large, small) = self.pair(*heavy, *light, most - least)?;
-                Some((large, *heavy, small, *light))
-            })
-        })
+
+        for &(heavy_bytes, heavy) in brokers.iter().rev() {
+            for &(light_bytes, light) in &brokers {
+                if light_bytes + gap_min >= heavy_bytes {
+                    break;
+                }
+                if let Some((large, small)) =
+                    self.find_pair(heavy, light, heavy_bytes - light_bytes)
+                {
+                    return Some((large, heavy, small, light));
+                }
+            }
+        }
+        None
     }
 
     /// A replica of the broker `heavy` and a smaller one of `light` whose exchange closes much of the gap.
-    fn pair(&self, heavy: NodeId, light: NodeId, gap: u64) -> Option<(usize, usize)> {
+    fn find_pair(&self, heavy: NodeId, light: NodeId, gap: u64) -> Option<(usize, usize)> {
         let size = |index: &usize| self.partitions[*index].bytes;
         let movable = |from: NodeId, to: NodeId| {
             let held = self.loads.get(&from).map(|load| load.held.iter().copied());
             held.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
         };
+
         let small = movable(light, heavy).min_by_key(|index| (size(index), *index))?;
         // A swap ideally shifts half of the brokers' byte gap; at 10 % or 90 % it is not worth the copying.
-        let gains = |index: &usize| {
+        let is_worthwhile = |index: &usize| {
             let moved = size(index).saturating_sub(size(&small));
             moved > gap / 10 && moved < gap - gap / 10
         };
         let large = movable(heavy, light)
-            .filter(gains)
+            .filter(is_worthwhile)
             .min_by_key(|index| (((size(index) - size(&small)) * 2).abs_diff(gap), *index))?;
         Some((large, small))
     }

@@ -1,7 +1,8 @@
 //! The rules for racks: which moves leave a partition as safe as it is. Pure.
 //!
-//! With `min.insync.replicas` above the number of replicas in the fullest rack, each acknowledged record is in two
-//! racks. So that number never rises. A broker without a rack, beside others that have one, may stand in any of them.
+//! With `min.insync.replicas` above the number of replicas in the fullest rack, each acknowledged
+//! record is in two racks. So that number never rises. If only some brokers have a rack, each of
+//! the others may be in any of those racks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,26 +49,28 @@ impl Racks {
     }
 
     /// The rack of a broker; none if it is not registered.
-    pub(super) fn of(&self, id: NodeId) -> Option<Rack> {
+    pub(super) fn rack_index(&self, id: NodeId) -> Option<Rack> {
         self.brokers.get(&id).copied()
     }
 
-    /// The replicas in `rack`, without the one on `from`.
+    /// The number of `replicas` in `rack`, without the one on `from`.
     fn others_in(&self, replicas: &[NodeId], from: NodeId, rack: Rack) -> usize {
-        replicas.iter().filter(|id| **id != from && self.of(**id) == Some(rack)).count()
+        replicas.iter().filter(|id| **id != from && self.rack_index(**id) == Some(rack)).count()
     }
 
-    /// The replicas in the rack of broker `id`, without the one on `from`.
-    pub(super) fn beside(&self, replicas: &[NodeId], from: NodeId, id: NodeId) -> usize {
-        self.of(id).map_or(0, |rack| self.others_in(replicas, from, rack))
+    /// The number of `replicas` in the rack of broker `id`, without the one on `from`.
+    pub(super) fn count_in_rack(&self, replicas: &[NodeId], from: NodeId, id: NodeId) -> usize {
+        self.rack_index(id).map_or(0, |rack| self.others_in(replicas, from, rack))
     }
 
-    /// The worst-case number of replicas in the rack of `to`, if brokers without a rack share it. Excludes `from`.
-    fn beside_at_worst(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
+    /// Like [`Self::count_in_rack`] for broker `to`, but in the worst case: the replicas on brokers
+    /// without a rack may be in its rack too.
+    fn count_in_rack_at_worst(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
         let unknown = self.others_in(replicas, from, None);
-        let Some(rack) = self.of(to).flatten() else {
-            let racks = replicas.iter().filter_map(|id| self.of(*id).flatten());
-            let others = racks.filter(|rack| self.of(from) != Some(Some(*rack)));
+        let Some(rack) = self.rack_index(to).flatten() else {
+            // `to` has no rack, so it may be in the fullest rack other than that of `from`.
+            let racks = replicas.iter().filter_map(|id| self.rack_index(*id).flatten());
+            let others = racks.filter(|rack| self.rack_index(from) != Some(Some(*rack)));
             let most = others.map(|rack| self.others_in(replicas, from, Some(rack))).max();
             return most.unwrap_or(0) + unknown;
         };
@@ -79,19 +82,22 @@ impl Racks {
 
     /// The most replicas that one rack may have after a replica had to leave: as many as the fullest has now.
     pub(crate) fn limit(&self, replicas: &[NodeId]) -> usize {
-        let in_rack = |id: &NodeId| self.beside(replicas, *id, *id) + 1;
+        let in_rack = |id: &NodeId| self.count_in_rack(replicas, *id, *id) + 1;
         let most = replicas.iter().map(in_rack).max().unwrap_or(0);
         // An unregistered broker's rack is unknown, so assume the best case: evenly spread replicas.
         let is_known = replicas.iter().all(|id| self.brokers.contains_key(id));
         if is_known { most } else { most.max(replicas.len().div_ceil(self.count.max(1))) }
     }
 
+    /// Whether the moved replica shares its rack with no more replicas on `to` than it did on
+    /// `from`.
     fn is_even(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> bool {
-        let left = self.beside(replicas, from, from);
+        let mates_before = self.count_in_rack(replicas, from, from);
         if vltava_runtime::faults::is_planted("healer-counts-racks") {
-            return left > 0 || self.beside(replicas, from, to) == 0;
+            return mates_before > 0 || self.count_in_rack(replicas, from, to) == 0;
         }
-        self.of(from) == self.of(to) || self.beside_at_worst(replicas, from, to) <= left
+        self.rack_index(from) == self.rack_index(to)
+            || self.count_in_rack_at_worst(replicas, from, to) <= mates_before
     }
 
     /// Whether the in-sync replicas stay spread over the racks too: only they have the latest records.
@@ -113,7 +119,7 @@ impl Racks {
     /// Whether no rack has more than `limit` replicas afterwards: the rule for a replica that is lost, or must leave.
     pub(super) fn keeps_limit(&self, shift: Shift<'_>, limit: usize) -> bool {
         let Shift { replicas, from, to, .. } = shift;
-        let is_within = || self.beside_at_worst(replicas, from, to) < limit;
+        let is_within = || self.count_in_rack_at_worst(replicas, from, to) < limit;
         self.is_empty()
             || ((self.is_even(replicas, from, to) || is_within()) && self.is_even_in_sync(shift))
     }

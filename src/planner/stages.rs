@@ -11,39 +11,51 @@ use vltava_protocol::types::NodeId;
 pub fn stages(layout: &Layout, targets: &Assignment) -> Vec<Assignment> {
     let racks = Racks::new(layout);
     let mut stages = Vec::new();
-    for (place, target) in targets {
-        let now = layout.partitions.get(place).map_or(target, |partition| &partition.replicas);
-        let steps = steps(&racks, now.clone(), target);
+    for (name, target) in targets {
+        let current = layout.partitions.get(name).map_or(target, |partition| &partition.replicas);
+        let steps = steps(&racks, current.clone(), target);
         stages.resize_with(stages.len().max(steps.len()), Assignment::new);
         for (stage, step) in stages.iter_mut().zip(steps) {
-            stage.insert(place.clone(), step);
+            stage.insert(name.clone(), step);
         }
     }
     stages
 }
 
-fn steps(racks: &Racks, mut now: Vec<NodeId>, target: &[NodeId]) -> Vec<Vec<NodeId>> {
+/// The replica lists through which one partition goes from `current` to `target`, ending with
+/// `target`.
+fn steps(racks: &Racks, mut current: Vec<NodeId>, target: &[NodeId]) -> Vec<Vec<NodeId>> {
     let mut steps = Vec::new();
-    while let Some((from, to)) = next_move(racks, &now, target) {
-        now.iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
+    while let Some((from, to)) = next_move(racks, &current, target) {
+        for id in &mut current {
+            if *id == from {
+                *id = to;
+            }
+        }
         // The controller refuses an assignment with a broker that is not registered.
-        let is_valid = now.iter().all(|id| racks.of(*id).is_some());
-        if is_valid && target.iter().any(|id| !now.contains(id)) {
-            steps.push(now.clone());
+        let is_valid = current.iter().all(|id| racks.rack_index(*id).is_some());
+        if is_valid && target.iter().any(|id| !current.contains(id)) {
+            steps.push(current.clone());
         }
     }
     steps.push(target.to_vec());
     steps
 }
 
-/// The move towards `target` that spreads the replicas best.
-fn next_move(racks: &Racks, now: &[NodeId], target: &[NodeId]) -> Option<(NodeId, NodeId)> {
-    let coming = || target.iter().filter(|id| !racks.is_empty() && !now.contains(id));
-    let leaving = now.iter().filter(|id| !target.contains(id));
+/// The move towards `target`, as source and destination, that spreads the replicas best over the
+/// racks. Replicas on unregistered brokers move first. `None` without racks, where one stage is
+/// enough.
+fn next_move(racks: &Racks, current: &[NodeId], target: &[NodeId]) -> Option<(NodeId, NodeId)> {
+    if racks.is_empty() {
+        return None;
+    }
+    let coming = || target.iter().filter(|id| !current.contains(id));
+    let leaving = current.iter().filter(|id| !target.contains(id));
     let moves = leaving.flat_map(|from| coming().map(move |to| (*from, *to)));
     moves.min_by_key(|(from, to)| {
-        let crowding = now.len() + racks.beside(now, *from, *to) - racks.beside(now, *from, *from);
-        (racks.of(*from).is_some(), crowding)
+        let crowding = current.len() + racks.count_in_rack(current, *from, *to)
+            - racks.count_in_rack(current, *from, *from);
+        (racks.rack_index(*from).is_some(), crowding)
     })
 }
 

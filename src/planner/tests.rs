@@ -208,8 +208,9 @@ fn leaderships_are_spread_along_chains_of_brokers() {
 /// The number of replicas in the fullest rack.
 fn fullest(layout: &Layout, replicas: &[NodeId]) -> usize {
     let rack = |id: &NodeId| &layout.brokers[id].rack;
-    let beside = |id: &NodeId| replicas.iter().filter(|other| rack(other) == rack(id)).count();
-    replicas.iter().map(beside).max().unwrap_or(0)
+    let count_in_rack =
+        |id: &NodeId| replicas.iter().filter(|other| rack(other) == rack(id)).count();
+    replicas.iter().map(count_in_rack).max().unwrap_or(0)
 }
 
 #[test]
