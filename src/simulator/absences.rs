@@ -1,6 +1,6 @@
-//! Days on which replicas come to differ unless the brokers prevent it: absences and moves that outlast
-//! `delete.retention.ms`, restarts with five batches under way, and damaged checkpoints. Also the check that the
-//! brokers' own comparison of replicas raises no alarm.
+//! Faults after which replicas would differ unless the brokers prevent it: absences and moves that
+//! outlast `delete.retention.ms`, restarts with five batches under way, and damaged checkpoints.
+//! Also the check that the brokers' own comparison of replicas raises no alarm.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,113 +17,137 @@ use vltava_protocol::comparison::{Answer, Difference, Kind, Question, Subject};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// Long enough for a tombstone of the compacted topic to be found by one compaction, and removed by another.
-const LONG: Duration = Duration::from_secs(25);
+const LONG_ABSENCE: Duration = Duration::from_secs(25);
 /// How long a change of the cluster may take while there are no faults.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
 
 impl World {
-    /// A node is away for long. Sometimes the others restart meanwhile, or it returns with the disks that it had before
-    /// a long time in sync: then no leader knows what it has missed.
+    /// Stops a node for longer than tombstones are kept. One of three variants follows:
+    ///
+    /// 0. The node runs on, in sync, and afterwards gets its old disks back. No leader then knows
+    ///    what it has missed.
+    /// 1. The node stays down, and the other nodes restart before it returns.
+    /// 2. The node just stays down.
     pub(super) async fn stay_away(&mut self) {
         let Some(node) = self.choose_for_power_failure().await else { return };
         self.event_log.count(Event::LongAbsence, 1);
-        let way = self.random.below(3);
+        let variant = self.random.below(3);
+
         self.stop_node(node).await;
-        let old = self.homes[node].files().after_kill();
-        if way == 0 {
+        let old_disks = self.machines[node].files().after_kill();
+        if variant == 0 {
             self.start(node);
         }
-        self.pass(LONG).await;
-        if way == 0 && self.is_whole() && self.may_lose(node) && !self.homes[node].is_sole_keeper()
+        self.run_for(LONG_ABSENCE).await;
+
+        if variant == 0
+            && self.is_fully_in_sync()
+            && self.may_lose(node)
+            && !self.machines[node].is_sole_keeper()
         {
-            self.event_log.note(format!("node {} gets its old logs back", self.homes[node].id));
+            self.event_log.note(format!("node {} gets its old logs back", self.machines[node].id));
             self.mark_losing_records(node);
-            self.homes[node].put_back_logs(&self.network, &old);
-        } else if way == 1 {
-            for other in (0..self.homes.len()).filter(|other| *other != node) {
+            self.machines[node].put_back_logs(&self.network, &old_disks);
+        } else if variant == 1 {
+            for other in (0..self.machines.len()).filter(|other| *other != node) {
                 self.stop_node(other).await;
                 self.start(other);
             }
         }
-        self.homes[node].is_audit_due = true;
-        self.gather().await;
+
+        self.machines[node].is_audit_due = true;
+        self.recover_fully().await;
     }
 
-    /// A replica of the compacted topic is copied slowly, to a broker or another disk. Its leader may change.
+    /// Copies a replica of the compacted topic, to a broker or to another disk, more slowly than
+    /// tombstones are removed. A node may restart meanwhile, which can change the leader.
     pub(super) async fn move_slowly(&mut self) {
         // The healer would choose other brokers for the topic.
-        if self.site.features.racks || !self.gather().await || self.node_with_damage.is_some() {
+        if self.site.features.racks
+            || !self.recover_fully().await
+            || self.node_with_damage.is_some()
+        {
             return;
         }
         self.event_log.count(Event::SlowMove, 1);
-        let place = TopicPartition::new(LEDGER, 0);
+        let tp = TopicPartition::new(LEDGER, 0);
         let node = self.random.below(NODES as usize);
-        let id = self.homes[node].id;
-        let mut client = Client::aside("slow mover", &self.shared);
+        let id = self.machines[node].id;
+        let mut client = Client::for_task("slow mover", &self.shared);
         let between_disks = self.site.features.directories && self.random.below(2) == 0;
-        self.event_log.note(format!("node {id} copies {place} slowly"));
+        self.event_log.note(format!("node {id} copies {tp} slowly"));
+
         throttle(&mut client, "20").await;
         if between_disks {
             let disk = *self.random.one(&DISKS);
-            mover::ask(self.shared.clone(), id, disk, vec![place]).await;
+            mover::ask(self.shared.clone(), id, disk, vec![tp]).await;
         } else {
-            let all = Vec::from_iter(1..=NODES);
-            self.reassign(&mut client, all.iter().copied().filter(|it| *it != id).collect()).await;
-            self.reassign(&mut client, all).await;
+            // Take the replica away from the broker, and give it back, so that it is copied anew.
+            let all_brokers = Vec::from_iter(1..=NODES);
+            let others = all_brokers.iter().copied().filter(|other| *other != id).collect();
+            self.reassign(&mut client, others).await;
+            self.reassign(&mut client, all_brokers).await;
         }
-        self.pass(LONG).await;
+
+        self.run_for(LONG_ABSENCE).await;
         if self.random.below(2) == 0 {
             let restarted = self.random.below(NODES as usize);
             self.stop_node(restarted).await;
             self.start(restarted);
         }
+
         throttle(&mut client, "500000").await;
-        self.homes[node].is_audit_due = true;
-        self.gather().await;
+        self.machines[node].is_audit_due = true;
+        self.recover_fully().await;
     }
 
-    /// Has the compacted topic move to `replicas`, and waits until the metadata has exactly these.
+    /// Reassigns the compacted topic to `replicas`, and waits until all nodes see as many replicas.
     async fn reassign(&mut self, client: &mut Client, replicas: Vec<NodeId>) {
-        let place = TopicPartition::new(LEDGER, 0);
+        let tp = TopicPartition::new(LEDGER, 0);
         let end = tokio::time::Instant::now() + CHANGE_MAX;
         while tokio::time::Instant::now() < end {
-            let moves = vec![(&place, Some(replicas.clone()))];
+            let moves = vec![(&tp, Some(replicas.clone()))];
             // The metadata shows whether it has worked.
             let _ = partitions::reassign(&mut client.cluster, moves, true, 5_000).await;
-            self.pass(Duration::from_secs(1)).await;
-            let mut images =
-                self.homes.iter().filter_map(|it| it.node.as_ref()).map(|it| it.image());
-            if images.all(|it| {
-                it.topics.partition(LEDGER, 0).is_some_and(|it| it.replicas.len() == replicas.len())
-            }) {
+            self.run_for(Duration::from_secs(1)).await;
+
+            let is_done =
+                self.machines.iter().filter_map(|machine| machine.node.as_ref()).all(|node| {
+                    let image = node.image();
+                    let partition = image.topics.partition(LEDGER, 0);
+                    partition.is_some_and(|partition| partition.replicas.len() == replicas.len())
+                });
+            if is_done {
                 return;
             }
         }
     }
 
-    /// All brokers restart, by a stop or a kill, before a producer has the answers for five batches.
+    /// Restarts all brokers, by a stop or a kill, after a producer has written five batches. The
+    /// producer then sends them again, as if it had missed the responses.
     pub(super) async fn restart_with_batches_under_way(&mut self) {
-        if !self.gather().await {
+        if !self.recover_fully().await {
             return;
         }
-        let mut client = Client::aside("repeater", &self.shared);
+        let mut client = Client::for_task("repeater", &self.shared);
         let Some(sent) = repeater::send(&mut client).await else { return };
         self.event_log.count(Event::RepeatedBatches, 1);
-        for node in 0..self.homes.len() {
+
+        for node in 0..self.machines.len() {
             if self.random.below(4) == 0 && self.may_die(node) {
-                self.kill_node(node)
+                self.kill_node(node);
             } else {
-                self.stop_node(node).await
+                self.stop_node(node).await;
             }
         }
-        if self.gather().await {
+        if self.recover_fully().await {
             repeater::deliver(&mut client, &sent).await;
         }
     }
 
-    /// A node is killed, and comes back with checkpoints that are empty or have other bytes. No record is harmed.
+    /// Kills a node, and empties or garbles some of its checkpoint files. No record is harmed.
     pub(super) fn damage_checkpoints(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.pick_killable() else { return };
         self.kill_node(node);
         self.event_log.count(Event::DamagedCheckpoint, 1);
         for name in [RECOVERY_POINTS, CLEANER_OFFSETS, HIGH_WATERMARKS] {
@@ -131,7 +155,7 @@ impl World {
                 let disk = self.random.one(self.site.disks());
                 let bytes = *self.random.one(&["", "0\n7\nt"]);
                 self.event_log.note(format!("{disk}/{name} is damaged"));
-                let files = self.homes[node].files();
+                let files = self.machines[node].files();
                 let path = Path::new(disk).join(name);
                 // The disk may be dead.
                 let _ = replace(files, &path, bytes.as_bytes(), Durability::All);
@@ -139,33 +163,38 @@ impl World {
         }
     }
 
-    /// Checks that no broker has found a difference between replicas, and that only a damaged one reports damage.
+    /// Checks that no broker has found a difference between replicas, and that only a node with a
+    /// damaged segment or a bad disk reports damage.
     pub(super) fn check_alarms(&mut self) {
-        for home in &self.homes {
-            let Some(node) = &home.node else { continue };
-            for found in node.comparer().findings() {
-                self.judge_difference(&found.name, &found.difference);
+        for machine in &self.machines {
+            let Some(node) = &machine.node else { continue };
+            for finding in node.comparer().findings() {
+                self.check_difference(&finding.name, &finding.difference);
             }
-            let damaged = node.replicas().all().into_iter().find(|it| it.has_damage());
+            let damaged = node.replicas().all().into_iter().find(|replica| replica.has_damage());
             if let Some(replica) = damaged
-                && !home.has_rotted
-                && !home.has_bad_disk
+                && !machine.has_rotted
+                && !machine.has_bad_disk
             {
-                self.event_log.find(format!("node {} takes {} for damaged", home.id, replica.name));
+                self.event_log
+                    .report(format!("node {} takes {} for damaged", machine.id, replica.name));
             }
         }
     }
 
-    fn judge_difference(&self, place: &TopicPartition, difference: &Difference) {
-        let has_rotted = |id: &NodeId| self.homes.iter().any(|it| it.id == *id && it.has_rotted);
+    /// Reports a difference between replicas, unless it is damage that the simulation has caused.
+    fn check_difference(&self, tp: &TopicPartition, difference: &Difference) {
+        let has_rotted = |id: &NodeId| {
+            self.machines.iter().any(|machine| machine.id == *id && machine.has_rotted)
+        };
         if difference.kind != Kind::Damage || !difference.groups[0].iter().all(has_rotted) {
-            self.event_log.find(format!("the replicas of {place} differ: {difference}"));
+            self.event_log.report(format!("the replicas of {tp} differ: {difference}"));
         }
     }
 
     /// Has the leader of each partition compare its replicas, those of the coordinators too.
     pub(super) async fn compare_replicas(&self) {
-        for node in self.homes.iter().filter_map(|home| home.node.as_ref()) {
+        for node in self.machines.iter().filter_map(|machine| machine.node.as_ref()) {
             let mut led = node.replicas().all();
             led.retain(|replica| replica.leads() && !replica.is_alone());
             led.sort_unstable_by_key(|replica| replica.id);
@@ -179,7 +208,7 @@ impl World {
                 }
                 match answer {
                     Answer::Different(difference) => {
-                        self.judge_difference(&replica.name, &difference)
+                        self.check_difference(&replica.name, &difference)
                     }
                     Answer::Equal(_) => self.event_log.count(Event::EqualReplicas, 1),
                     _ => self.event_log.count(Event::UncomparedReplicas, 1),

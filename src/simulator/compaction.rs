@@ -16,17 +16,18 @@ const COMPACTION_MAX: Duration = Duration::from_secs(15);
 const READ_BYTES: usize = 1 << 20;
 
 impl World {
-    /// A node loses its power in one of the calls that write compacted segments or put them in the place of the old
-    /// ones, or soon after them.
+    /// A node loses its power in one of the file operations that write compacted segments or swap
+    /// them with the old segments, or soon after them.
     pub(super) async fn lose_power_in_compaction(&mut self) {
         let Some(node) = self.choose_for_power_failure().await else { return };
         let calls = self.random.below(40) as u64;
-        self.homes[node].files().crash_after_creating(is_compacted_segment, calls);
+        self.machines[node].files().crash_after_creating(is_compacted_segment, calls);
         if !self.wait_for_crash(node, COMPACTION_MAX).await {
             return;
         }
+
         self.event_log
-            .note(format!("node {} is {calls} calls into a compaction", self.homes[node].id));
+            .note(format!("node {} is {calls} calls into a compaction", self.machines[node].id));
         if self.take_power_or_kill(node) {
             self.event_log.count(Event::PowerFailureInCompaction, 1);
         }
@@ -43,10 +44,11 @@ impl World {
         }
         self.stop_node(node).await;
         self.start(node);
+
         let calls = self.random.below(40) as u64;
-        self.homes[node].files().crash_after_creating(is_index_of_aborted, calls);
-        let most = Duration::from_millis(self.random.below(6_000) as u64);
-        self.wait_for_crash(node, most).await;
+        self.machines[node].files().crash_after_creating(is_transaction_index, calls);
+        let time_limit = Duration::from_millis(self.random.below(6_000) as u64);
+        self.wait_for_crash(node, time_limit).await;
         if self.take_power_or_kill(node) {
             self.event_log.count(Event::PowerFailureAfterCleanStart, 1);
         }
@@ -56,62 +58,74 @@ impl World {
 
     /// Ends the present faults, and chooses a node that may lose records.
     pub(super) async fn choose_for_power_failure(&mut self) -> Option<usize> {
-        let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.homes.len()));
-        (self.gather().await && self.may_die(node) && self.may_lose(node)).then_some(node)
+        let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.machines.len()));
+        (self.recover_fully().await && self.may_die(node) && self.may_lose(node)).then_some(node)
     }
 
     /// Checks the compacted topic's records on each node that awaits a check, as soon as its replica is in sync.
     pub(super) fn audit(&mut self) {
-        let place = TopicPartition::new(LEDGER, 0);
-        for home in self.homes.iter_mut().filter(|home| home.is_audit_due) {
-            let Some(node) = &home.node else { continue };
+        let tp = TopicPartition::new(LEDGER, 0);
+        for machine in self.machines.iter_mut().filter(|machine| machine.is_audit_due) {
+            let Some(node) = &machine.node else { continue };
             let image = node.image();
-            let incarnation = image.cluster.broker(home.id).map(|broker| broker.incarnation_id);
+            let incarnation = image.cluster.broker(machine.id).map(|broker| broker.incarnation_id);
             let is_in_sync = incarnation == Some(node.incarnation_id())
-                && image.topics.partition(LEDGER, 0).is_some_and(|one| one.is_in_sync(home.id));
-            let replica = node.replicas().find(&place).filter(|_| is_in_sync);
+                && image
+                    .topics
+                    .partition(LEDGER, 0)
+                    .is_some_and(|partition| partition.is_in_sync(machine.id));
+            if !is_in_sync {
+                continue;
+            }
+            let replica = node.replicas().find(&tp);
             let Some(view) = replica.and_then(|replica| replica.open_view()) else { continue };
+
             let end = view.last_stable_offset();
             // Read errors are skipped: they are faults that the simulation has injected.
-            let Some(found) = committed_records(&view, end) else { continue };
-            home.is_audit_due = false;
+            let Some(records) = committed_records(&view, end) else { continue };
+            machine.is_audit_due = false;
             self.event_log.count(Event::Audit, 1);
-            let reader = format!("node {}", home.id);
+            let reader = format!("node {}", machine.id);
             let mut ledger = self.shared.ledger.borrow_mut();
             if end == view.log_end_offset() {
-                ledger.check_whole(&reader, end, &found)
+                ledger.check_whole(&reader, end, &records);
             } else {
-                ledger.check(&reader, 0..end, &found)
+                ledger.check(&reader, 0..end, &records);
             }
         }
     }
 }
 
-/// The records before `end` that a consumer of committed records would get from this log.
+/// The records before `end` that a consumer of committed records would get from this log. `None`
+/// after a read error.
 pub(super) fn committed_records(
     view: &PartitionView,
     end: Offset,
 ) -> Option<Vec<(Offset, String)>> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     let mut from = view.log_start_offset();
     while from < end {
         let data = view.read(from, READ_BYTES, true, end).ok()?;
-        let aborted = data.aborted_transactions(from).ok()?;
-        let aborted = aborted.iter().map(|one| (one.first_offset, one.producer_id)).collect();
+        let aborted = data
+            .aborted_transactions(from)
+            .ok()?
+            .iter()
+            .map(|transaction| (transaction.first_offset, transaction.producer_id))
+            .collect();
         let (more, next) = records::parse(&data.to_vec().ok()?, aborted, from).ok()?;
         if next == from {
             break;
         }
-        found.extend(more);
+        records.extend(more);
         from = next;
     }
-    Some(found)
+    Some(records)
 }
 
 fn is_compacted_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "cleaned")
 }
 
-fn is_index_of_aborted(path: &Path) -> bool {
+fn is_transaction_index(path: &Path) -> bool {
     path.to_string_lossy().contains(".txnindex")
 }

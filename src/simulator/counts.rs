@@ -123,6 +123,7 @@ pub(super) enum Event {
     DisturbedSwitch,
 }
 
+/// The events that runs with one cluster report, each with its label.
 const TEXTS: [(Event, &str); 82] = [
     (Event::PowerFailure, "power failures"),
     (Event::RepeatedBatches, "restarts with five batches under way"),
@@ -250,21 +251,23 @@ pub struct Counts(BTreeMap<Event, u64>);
 impl Counts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
-        other.0.iter().for_each(|(event, times)| self.count(*event, *times));
+        for (event, times) in &other.0 {
+            self.count(*event, *times);
+        }
     }
 
     pub(super) fn count(&mut self, event: Event, times: u64) {
         *self.0.entry(event).or_default() += times;
     }
 
-    pub(super) fn of(&self, event: Event) -> u64 {
+    pub(super) fn get(&self, event: Event) -> u64 {
         self.0.get(&event).copied().unwrap_or(0)
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let texts = if self.of(Event::MirrorStart) > 0 { &MIRROR_TEXTS[..] } else { &TEXTS[..] };
-        texts.iter().try_for_each(|(event, text)| writeln!(f, "{:>9} {text}", self.of(*event)))
+        let texts = if self.get(Event::MirrorStart) > 0 { &MIRROR_TEXTS[..] } else { &TEXTS[..] };
+        texts.iter().try_for_each(|(event, text)| writeln!(f, "{:>9} {text}", self.get(*event)))
     }
 }

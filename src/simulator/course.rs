@@ -95,7 +95,7 @@ pub(super) enum Step {
 
 impl Step {
     /// For a long-running fault: how many ordinary steps it counts as, and the event after which it is not repeated.
-    const fn once(self) -> Option<(usize, Event)> {
+    const fn cost_and_event(self) -> Option<(usize, Event)> {
         match self {
             Self::BackUpSlowly => Some((3, Event::SlowBackup)),
             Self::RunOldCluster => Some((16, Event::OldCluster)),
@@ -179,19 +179,19 @@ pub(super) struct Course {
 impl Features {
     /// Draws the features. Most are on in a third of the seeds. Backups and old disks favour runs with an object store.
     fn draw(random: &mut Random) -> Self {
-        let mut has = |percent| random.below(100) < percent;
-        let tiering = has(33);
+        let mut draw_chance = |percent| random.below(100) < percent;
+        let tiering = draw_chance(33);
         Self {
-            share_group: has(33),
-            directories: has(33),
-            compaction: has(33),
-            large_batches: has(33),
+            share_group: draw_chance(33),
+            directories: draw_chance(33),
+            compaction: draw_chance(33),
+            large_batches: draw_chance(33),
             tiering,
-            backups: has(if tiering { 60 } else { 20 }),
-            old_disks: has(if tiering { 60 } else { 20 }),
-            settings: has(33),
-            racks: has(20),
-            lost_object: tiering && has(33),
+            backups: draw_chance(if tiering { 60 } else { 20 }),
+            old_disks: draw_chance(if tiering { 60 } else { 20 }),
+            settings: draw_chance(33),
+            racks: draw_chance(20),
+            lost_object: tiering && draw_chance(33),
             ..Self::default()
         }
     }
@@ -215,7 +215,7 @@ impl Features {
     }
 
     /// The steps for these features, each repeated as often as its weight says.
-    fn lots(self) -> Vec<Step> {
+    fn weighted_steps(self) -> Vec<Step> {
         let groups: [(bool, &[(Step, usize)]); 12] = [
             (!self.single_node, &COMMON),
             (self.single_node, &SINGLE_NODE),
@@ -230,8 +230,13 @@ impl Features {
             (self.old_disks && self.tiering, &WITH_OLD_DISKS_AND_TIERING),
             (self.racks, &WITH_RACKS),
         ];
-        let weighted = groups.into_iter().filter(|(has, _)| *has).flat_map(|(_, steps)| steps);
-        weighted.flat_map(|(step, weight)| std::iter::repeat_n(*step, *weight)).collect()
+
+        groups
+            .into_iter()
+            .filter(|(is_enabled, _)| *is_enabled)
+            .flat_map(|(_, steps)| steps)
+            .flat_map(|(step, weight)| std::iter::repeat_n(*step, *weight))
+            .collect()
     }
 }
 
@@ -252,14 +257,21 @@ impl Course {
 
     /// A scenario of random fault steps for these features.
     pub(super) fn with(features: Features, mut random: Random, steps: usize) -> Self {
-        let mut lots = features.lots();
+        let mut choices = features.weighted_steps();
         // More brokers make each step more expensive, and a restore needs a second cluster.
         let percent = 100 - 30 * usize::from(features.racks) - 10 * usize::from(features.backups);
-        let mut left = steps.saturating_mul(percent).div_ceil(100);
+        let mut budget = steps.saturating_mul(percent).div_ceil(100);
+
         let next = move |counts: &Counts| {
-            lots.retain(|step| step.once().is_none_or(|(_, event)| counts.of(event) == 0));
-            let step = (left > 0).then(|| *random.one(&lots))?;
-            left = left.saturating_sub(step.once().map_or(1, |(cost, _)| cost));
+            // A long-running fault is not chosen again once it has happened.
+            choices.retain(|step| {
+                step.cost_and_event().is_none_or(|(_, event)| counts.get(event) == 0)
+            });
+            if budget == 0 {
+                return None;
+            }
+            let step = *random.one(&choices);
+            budget = budget.saturating_sub(step.cost_and_event().map_or(1, |(cost, _)| cost));
             Some(step)
         };
         Self { features, steps: Box::new(next) }

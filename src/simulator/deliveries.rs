@@ -15,13 +15,13 @@ use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 /// `group.share.delivery.count.limit`.
 pub(super) const LIMIT: i16 = 6;
-/// The unanswered fetches that may take effect at another time than they are counted: one of each member, which is
-/// still on its way.
+/// The most unanswered fetches that may take effect at another time than they are counted: one for
+/// each member, which is still on its way.
 const LATE: i64 = 2;
 
 /// A snapshot of the delivery bookkeeping, taken when a share fetch is sent.
 pub(super) struct Fetch {
-    pub(super) place: TopicPartition,
+    pub(super) tp: TopicPartition,
     pub(super) node: NodeId,
     sent: Instant,
     /// The number of the partition's earlier fetches that got no response.
@@ -63,30 +63,31 @@ impl Deliveries {
         Self { event_log, partitions: BTreeMap::new(), suspects: Vec::new() }
     }
 
-    fn partition(&mut self, place: &TopicPartition) -> &mut Partition {
-        self.partitions.entry(place.clone()).or_default()
+    fn partition(&mut self, tp: &TopicPartition) -> &mut Partition {
+        self.partitions.entry(tp.clone()).or_default()
     }
 
     /// Records that a member is about to fetch from `node`.
-    pub(super) fn begin(&mut self, place: &TopicPartition, node: NodeId) -> Fetch {
-        let unanswered = self.partition(place).unanswered;
-        Fetch { place: place.clone(), node, sent: Instant::now(), unanswered }
+    pub(super) fn begin(&mut self, tp: &TopicPartition, node: NodeId) -> Fetch {
+        let unanswered = self.partition(tp).unanswered;
+        Fetch { tp: tp.clone(), node, sent: Instant::now(), unanswered }
     }
 
     /// Records a failed fetch, which may have acquired records.
     pub(super) fn miss(&mut self, fetch: &Fetch) {
-        self.partition(&fetch.place).unanswered += 1;
+        self.partition(&fetch.tp).unanswered += 1;
     }
 
     /// Records that a fetch has delivered a record, with its delivery count.
     pub(super) fn deliver(&mut self, fetch: &Fetch, offset: Offset, count: i16) {
-        let Fetch { place, node, sent, unanswered } = fetch;
+        let Fetch { tp, node, sent, unanswered } = fetch;
         self.event_log.count(if count > 1 { Event::Redelivery } else { Event::Delivery }, 1);
         self.event_log.count(Event::LastDelivery, usize::from(count == LIMIT));
         if !(1..=LIMIT).contains(&count) {
-            self.event_log.find(format!("{place}@{offset} has the delivery count {count}"));
+            self.event_log.report(format!("{tp}@{offset} has the delivery count {count}"));
         }
-        let partition = self.partition(place);
+
+        let partition = self.partition(tp);
         if count == 1 {
             partition.first_deliveries.entry(offset).or_insert(*unanswered);
         }
@@ -94,16 +95,19 @@ impl Deliveries {
         let new = Record { deliveries, may_be_done: false, accepted: None };
         let record = partition.records.entry(offset).or_insert(new);
         record.deliveries = record.deliveries.max(deliveries);
+
+        // A record must not be delivered by a fetch that was sent after its acceptance was
+        // confirmed.
         match record.accepted.filter(|(_, confirmed)| confirmed < sent) {
-            Some((confirmer, _)) if confirmer == *node => self.report_again(place, offset, *node),
-            Some(_) => self.suspects.push((place.clone(), offset, *node)),
+            Some((confirmer, _)) if confirmer == *node => self.report_redelivery(tp, offset, *node),
+            Some(_) => self.suspects.push((tp.clone(), offset, *node)),
             None => {}
         }
     }
 
     /// Records that a member has accepted or rejected a record, and was not told that it had lost the lock.
-    pub(super) fn finish(&mut self, place: &TopicPartition, offset: Offset) {
-        if let Some(record) = self.partition(place).records.get_mut(&offset) {
+    pub(super) fn finish(&mut self, tp: &TopicPartition, offset: Offset) {
+        if let Some(record) = self.partition(tp).records.get_mut(&offset) {
             record.may_be_done = true;
         }
     }
@@ -111,44 +115,48 @@ impl Deliveries {
     /// Records that the node of a fetch has confirmed the acceptance of a record.
     pub(super) fn confirm(&mut self, fetch: &Fetch, offset: Offset) {
         self.event_log.count(Event::Acceptance, 1);
-        if let Some(record) = self.partition(&fetch.place).records.get_mut(&offset) {
+        if let Some(record) = self.partition(&fetch.tp).records.get_mut(&offset) {
             record.accepted.get_or_insert((fetch.node, Instant::now()));
         }
     }
 
     /// Records that a description of the share group shows it done with all records before `start`.
-    pub(super) fn note_start(&mut self, place: &TopicPartition, start: Offset) {
-        let partition = self.partition(place);
+    pub(super) fn note_start(&mut self, tp: &TopicPartition, start: Offset) {
+        let partition = self.partition(tp);
         partition.starts.entry(start).or_insert(partition.unanswered);
     }
 
     /// Checks the accepted records that another node has delivered again. As in Kafka, a replaced leader that does not
     /// know it yet may do that: it does not confirm its leadership before it hands out records.
     pub(super) fn check(&mut self, leader: impl Fn(&TopicPartition) -> Option<NodeId>) {
-        for (place, offset, node) in std::mem::take(&mut self.suspects) {
-            if leader(&place) == Some(node) {
-                self.report_again(&place, offset, node)
+        for (tp, offset, node) in std::mem::take(&mut self.suspects) {
+            if leader(&tp) == Some(node) {
+                self.report_redelivery(&tp, offset, node);
             } else {
-                self.event_log.count(Event::DeliveryByFormerLeader, 1)
+                self.event_log.count(Event::DeliveryByFormerLeader, 1);
             }
         }
     }
 
-    /// Whether the group may legitimately be done with a record.
-    pub(super) fn is_settled(&self, place: &TopicPartition, offset: Offset) -> bool {
-        let Some(partition) = self.partitions.get(place) else { return false };
+    /// Whether the group may legitimately be done with a record: a member has accepted or rejected
+    /// it, or it may have reached the delivery limit, counting the unanswered fetches.
+    pub(super) fn is_settled(&self, tp: &TopicPartition, offset: Offset) -> bool {
+        let Some(partition) = self.partitions.get(tp) else { return false };
         let deliveries = match partition.records.get(&offset) {
             Some(record) if record.may_be_done => return true,
             Some(record) => record.deliveries,
+            // No member has seen the record. Only the fetches since the first delivery of an
+            // earlier record can have acquired it.
             None => -partition.first_deliveries.range(..offset).next_back().map_or(0, |(_, n)| *n),
         };
+        // Fetches after the group's start offset has passed the record cannot have acquired it.
         let passed = partition.starts.range(offset + 1..).next();
         let unanswered = passed.map_or(partition.unanswered, |(_, unanswered)| *unanswered);
         deliveries + unanswered + LATE >= i64::from(LIMIT)
     }
 
-    fn report_again(&self, place: &TopicPartition, offset: Offset, node: NodeId) {
+    fn report_redelivery(&self, tp: &TopicPartition, offset: Offset, node: NodeId) {
         self.event_log
-            .find(format!("{place}@{offset} was accepted, and node {node} delivers it again"));
+            .report(format!("{tp}@{offset} was accepted, and node {node} delivers it again"));
     }
 }

@@ -21,50 +21,65 @@ impl World {
     /// A node that reaches no controller moves all its replicas to one disk, takes more records, and dies. Mostly it
     /// starts again without one of its disks.
     pub(super) async fn move_without_controller(&mut self) {
-        let Some((node, to, replicas)) = self.choose_moves() else { return };
-        let id = self.homes[node].id;
-        self.event_log.note(format!("node {id} is cut off, and moves its replicas to {to}"));
+        let Some((node, target_disk, replicas)) = self.choose_moves() else { return };
+        let id = self.machines[node].id;
+        self.event_log
+            .note(format!("node {id} is cut off, and moves its replicas to {target_disk}"));
         self.isolate(node);
-        if mover::ask(self.shared.clone(), id, to, replicas).await {
+        if mover::ask(self.shared.clone(), id, target_disk, replicas).await {
             self.event_log.count(Event::MoveWithoutController, 1);
         }
+
         self.pause(4_000).await;
         self.die(node);
         self.network.repair();
-        self.return_after_moves(node, to).await;
+        self.return_after_moves(node, target_disk).await;
     }
 
     /// A node dies in one of the file operations that copy a replica, or that swap the copy with the log.
     pub(super) async fn die_in_move(&mut self) {
-        if !self.gather().await {
+        if !self.recover_fully().await {
             return;
         }
-        let Some((node, to, replicas)) = self.choose_moves() else { return };
-        let id = self.homes[node].id;
-        self.event_log.note(format!("node {id} moves its replicas to {to}"));
-        let files = self.homes[node].files();
+        let Some((node, target_disk, replicas)) = self.choose_moves() else { return };
+        let id = self.machines[node].id;
+        self.event_log.note(format!("node {id} moves its replicas to {target_disk}"));
+
+        let files = self.machines[node].files();
         match self.random.below(2) {
-            0 => files.crash_after_creating(is_copy, self.random.below(200) as u64),
-            _ => files.crash_after_renaming(is_copy, self.random.below(8) as u64),
+            0 => files.crash_after_creating(is_future_log, self.random.below(200) as u64),
+            _ => files.crash_after_renaming(is_future_log, self.random.below(8) as u64),
         }
-        drop(task::spawn(mover::ask(self.shared.clone(), id, to, replicas)));
+
+        drop(task::spawn(mover::ask(self.shared.clone(), id, target_disk, replicas)));
         if self.wait_for_crash(node, MOVE_MAX).await {
             self.event_log.count(Event::DeathInMove, 1);
             self.die(node);
-            self.return_after_moves(node, to).await;
+            self.return_after_moves(node, target_disk).await;
         }
     }
 
     /// Chooses a node that may die, a target disk, and the node's replicas. The node with the only replica of a topic
     /// is preferred, because no other replica can hide its mistakes.
     fn choose_moves(&mut self) -> Option<(usize, &'static str, Vec<TopicPartition>)> {
-        let sole = self.homes.iter().position(|home| home.is_sole_keeper() && home.node.is_some());
-        let node = sole.filter(|_| self.random.below(2) == 0).or_else(|| self.one(true));
-        let node = node.filter(|node| self.may_die(*node) && !self.homes[*node].lacks_disk())?;
-        let mut replicas = self.homes[node].node.as_ref()?.replicas().all();
-        replicas.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        let sole_keeper = self
+            .machines
+            .iter()
+            .position(|machine| machine.is_sole_keeper() && machine.node.is_some());
+        let node = match sole_keeper {
+            Some(node) if self.random.below(2) == 0 => node,
+            _ => self.pick_running()?,
+        };
+        if !self.may_die(node) || self.machines[node].lacks_disk() {
+            return None;
+        }
+
+        // Sort first, so that the shuffled order depends on the seed alone.
+        let mut replicas = self.machines[node].node.as_ref()?.replicas().all();
+        replicas.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         self.random.shuffle(&mut replicas);
         replicas.sort_by_key(|replica| replica.name.topic != PLUMS);
+
         // Chooses the disk that the first replica is not on, so that at least that replica really moves.
         let to = DISKS[usize::from(replicas.first()?.log_dir() == 0)];
         Some((node, to, replicas.iter().map(|replica| replica.name.clone()).collect()))
@@ -83,18 +98,18 @@ impl World {
 
     /// A disk of a running node dies. The node notices with its next call.
     pub(super) fn kill_disk(&mut self) {
-        let Some(node) = self.one(true) else { return };
-        if self.may_die(node) && !self.homes[node].lacks_disk() {
+        let Some(node) = self.pick_running() else { return };
+        if self.may_die(node) && !self.machines[node].lacks_disk() {
             self.take_any_disk(node);
-            self.homes[node].has_bad_disk = true;
+            self.machines[node].has_bad_disk = true;
             self.event_log.count(Event::DiskDeath, 1);
         }
     }
 
     /// A node starts, or restarts gracefully, and one of its disks is missing.
     pub(super) async fn start_without_disk(&mut self) {
-        let Some(node) = self.one(false).or_else(|| self.one(true)) else { return };
-        if self.may_die(node) && !self.homes[node].lacks_disk() {
+        let Some(node) = self.pick_stopped().or_else(|| self.pick_running()) else { return };
+        if self.may_die(node) && !self.machines[node].lacks_disk() {
             self.stop_node(node).await;
             self.take_any_disk(node);
             self.start(node);
@@ -107,19 +122,19 @@ impl World {
     }
 
     fn take_disk(&mut self, node: usize, disk: &'static str) {
-        self.event_log.note(format!("the disk {disk} of node {} is dead", self.homes[node].id));
-        self.homes[node].set_dead_disk(Some(disk));
+        self.event_log.note(format!("the disk {disk} of node {} is dead", self.machines[node].id));
+        self.machines[node].set_dead_disk(Some(disk));
     }
 
     /// All dead disks work again. A node only uses such a disk after a restart.
     pub(super) async fn return_disks(&mut self) {
-        for node in 0..self.homes.len() {
-            if !self.homes[node].lacks_disk() {
+        for node in 0..self.machines.len() {
+            if !self.machines[node].lacks_disk() {
                 continue;
             }
-            self.event_log.note(format!("the disks of node {} work", self.homes[node].id));
-            self.homes[node].set_dead_disk(None);
-            if self.homes[node].lacks_disk() && self.may_die(node) {
+            self.event_log.note(format!("the disks of node {} work", self.machines[node].id));
+            self.machines[node].set_dead_disk(None);
+            if self.machines[node].lacks_disk() && self.may_die(node) {
                 self.stop_node(node).await;
                 self.start(node);
             }
@@ -128,6 +143,6 @@ impl World {
 }
 
 /// Whether this is the directory of a copy that is to replace a log.
-fn is_copy(path: &Path) -> bool {
+fn is_future_log(path: &Path) -> bool {
     path.to_string_lossy().ends_with("-future")
 }

@@ -18,26 +18,31 @@ const FINDINGS_MAX: usize = 10;
 const NOTES_MAX: usize = 2_000;
 
 #[derive(Default)]
-struct Pages {
+struct State {
     began: Option<Instant>,
     notes: Vec<String>,
     findings: Vec<String>,
     counts: Counts,
     /// How often the nodes were checked, which shows that simulated time advances.
-    looks: u64,
+    checks: u64,
+    /// Whether each line is also printed at once.
     is_loud: bool,
 }
 
-impl Pages {
+impl State {
     fn dated(&self, text: &dyn Display) -> String {
         let elapsed = self.began.map(|began| began.elapsed().as_millis()).unwrap_or_default();
         format!("{:>4}.{:03} {text}", elapsed / 1000, elapsed % 1000)
     }
 }
 
-/// The log of one run. Clones share it, and each has its own prefix for its lines.
+/// The log of one run. Clones share its contents.
 #[derive(Clone, Default)]
-pub(super) struct EventLog(Arc<Mutex<Pages>>, &'static str);
+pub(super) struct EventLog {
+    state: Arc<Mutex<State>>,
+    /// The text before each line of this handle, which names one of several clusters.
+    prefix: &'static str,
+}
 
 thread_local! {
     /// The event log of the run in this thread. A panic is recorded there as a finding.
@@ -47,88 +52,89 @@ thread_local! {
 impl EventLog {
     /// An event log that prints each note at once if `is_loud` is set.
     pub(super) fn new(is_loud: bool) -> Self {
-        Self(Arc::new(Mutex::new(Pages { is_loud, ..Pages::default() })), "")
+        Self { state: Arc::new(Mutex::new(State { is_loud, ..State::default() })), prefix: "" }
     }
 
     /// A handle to the same log for one of several clusters, whose lines begin with `prefix`.
     pub(super) fn with_prefix(&self, prefix: &'static str) -> Self {
-        Self(self.0.clone(), prefix)
+        Self { state: self.state.clone(), prefix }
     }
 
     /// Begins to count the time, and takes the panics of this thread as findings.
     pub(super) fn begin(&self) {
         static ONCE: Once = Once::new();
         ONCE.call_once(|| {
-            let usual = panic::take_hook();
+            let previous_hook = panic::take_hook();
             panic::set_hook(Box::new(move |info| {
                 let here = HERE.try_with(|here| here.borrow().clone()).ok().flatten();
                 match here {
-                    Some(event_log) => event_log.find(format!("a panic: {info}")),
-                    None => usual(info),
+                    Some(event_log) => event_log.report(format!("a panic: {info}")),
+                    None => previous_hook(info),
                 }
             }));
         });
         HERE.set(Some(self.clone()));
-        self.0.lock().began = Some(Instant::now());
+        self.state.lock().began = Some(Instant::now());
     }
 
     /// Notes a step.
     pub(super) fn note(&self, text: impl Display) {
-        let mut pages = self.0.lock();
-        let line = pages.dated(&format!("{}{text}", self.1));
-        if pages.is_loud {
+        let mut state = self.state.lock();
+        let line = state.dated(&format!("{}{text}", self.prefix));
+        if state.is_loud {
             print(&line);
         }
-        if pages.notes.len() < NOTES_MAX {
-            pages.notes.push(line);
+        if state.notes.len() < NOTES_MAX {
+            state.notes.push(line);
         }
     }
 
     /// Notes a violated invariant.
-    pub(super) fn find(&self, text: impl Display) {
-        let mut pages = self.0.lock();
-        let line = pages.dated(&format!("{}{text}", self.1));
-        if pages.findings.len() < FINDINGS_MAX && !pages.findings.contains(&line) {
-            if pages.is_loud {
+    pub(super) fn report(&self, text: impl Display) {
+        let mut state = self.state.lock();
+        let line = state.dated(&format!("{}{text}", self.prefix));
+        if state.findings.len() < FINDINGS_MAX && !state.findings.contains(&line) {
+            if state.is_loud {
                 print(&format!("{line}  <-- FINDING"));
             }
-            pages.findings.push(line);
+            state.findings.push(line);
         }
     }
 
     /// Counts an event so many times.
     pub(super) fn count(&self, event: Event, times: usize) {
-        self.0.lock().counts.count(event, times as u64);
+        self.state.lock().counts.count(event, times as u64);
     }
 
     /// The events so far.
     pub(super) fn counts(&self) -> Counts {
-        self.0.lock().counts.clone()
+        self.state.lock().counts.clone()
     }
 
     /// Counts a check of the nodes, which shows that simulated time advances.
-    pub(super) fn look(&self) {
-        self.0.lock().looks += 1;
+    pub(super) fn count_check(&self) {
+        self.state.lock().checks += 1;
     }
 
     /// How often the nodes were checked; it grows as long as simulated time advances.
-    pub(super) fn looks(&self) -> u64 {
-        self.0.lock().looks
+    pub(super) fn checks(&self) -> u64 {
+        self.state.lock().checks
     }
 
     /// Whether an invariant violation or a panic was recorded.
     pub(super) fn has_findings(&self) -> bool {
-        !self.0.lock().findings.is_empty()
+        !self.state.lock().findings.is_empty()
     }
 
     /// The recorded invariant violations, and the log lines about the simulation's steps.
     pub(super) fn read(&self) -> (Vec<String>, Vec<String>) {
-        let pages = self.0.lock();
-        (pages.findings.clone(), pages.notes.clone())
+        let state = self.state.lock();
+        (state.findings.clone(), state.notes.clone())
     }
 }
 
-/// Ignores a closed pipe. A panic would be taken as a finding, and wait for the lock that the caller holds.
+/// Prints a line, and ignores a closed pipe. A panic here would be recorded as a finding, and so
+/// would wait for the lock that the caller holds.
 fn print(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::clients::CLIENTS;
 use crate::counts::Event;
 use crate::course::Step;
-use crate::home::{Home, METADATA, Voters};
+use crate::home::{METADATA, Machine, Voters};
 use crate::world::World;
 use vltava_log::files::memory::Call;
 use vltava_metadata::topics::PartitionRegistration;
@@ -45,7 +45,7 @@ impl World {
             Step::FillDisk => self.fill_disk(),
             Step::HangDisk => self.hang_disk().await,
             Step::SlowDisk => self.slow_disk().await,
-            Step::Rot => self.rot().await,
+            Step::Rot => self.corrupt_segment().await,
             Step::SetClock => self.set_clock(),
             Step::RestartWithBatchesUnderWay => self.restart_with_batches_under_way().await,
             Step::DamageCheckpoints => self.damage_checkpoints(),
@@ -76,50 +76,71 @@ impl World {
     async fn wait<const N: usize>(&mut self, choices_ms: [u64; N]) {
         let wait_ms = choices_ms[self.random.below(N)];
         self.event_log.note(format!("wait {wait_ms} ms"));
-        self.pass(Duration::from_millis(wait_ms)).await;
+        self.run_for(Duration::from_millis(wait_ms)).await;
     }
 
-    /// A random node that is running, or one that is not, as `runs` says.
-    pub(super) fn one(&mut self, runs: bool) -> Option<usize> {
-        let fits = |node: &usize| self.homes[*node].node.is_some() == runs;
-        let fitting: Vec<usize> = (0..self.homes.len()).filter(fits).collect();
-        (!fitting.is_empty()).then(|| *self.random.one(&fitting))
+    /// A random node that is running, or a random node that is not, as `is_running` says.
+    fn pick_node(&mut self, is_running: bool) -> Option<usize> {
+        let candidates: Vec<usize> = (0..self.machines.len())
+            .filter(|&node| self.machines[node].node.is_some() == is_running)
+            .collect();
+        if candidates.is_empty() {
+            return None;
+        }
+        Some(*self.random.one(&candidates))
     }
 
-    /// The node with this id.
+    /// A random node that is running.
+    pub(super) fn pick_running(&mut self) -> Option<usize> {
+        self.pick_node(true)
+    }
+
+    /// A random node that is not running.
+    pub(super) fn pick_stopped(&mut self) -> Option<usize> {
+        self.pick_node(false)
+    }
+
+    /// A random running node; `None` if the one that was drawn must not die now.
+    pub(super) fn pick_killable(&mut self) -> Option<usize> {
+        let node = self.pick_running()?;
+        self.may_die(node).then_some(node)
+    }
+
+    /// The index in `machines` of the node with this id.
     pub(super) fn node_with(&self, id: Option<NodeId>) -> Option<usize> {
-        self.homes.iter().position(|home| Some(home.id) == id)
+        self.machines.iter().position(|machine| Some(machine.id) == id)
     }
 
     fn revive(&mut self) {
-        if let Some(node) = self.one(false) {
+        if let Some(node) = self.pick_stopped() {
             self.start(node);
         }
     }
 
     async fn kill(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.pick_killable() else { return };
         self.kill_node(node);
         self.return_soon(node).await;
     }
 
     /// Kills a node's process in the middle of one of its next changes to the disk.
     async fn crash_in_write(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
-        let files = self.homes[node].files().clone();
+        let Some(node) = self.pick_killable() else { return };
+        let files = self.machines[node].files().clone();
         let changes = self.random.below(40) as u64;
-        self.event_log.note(format!("node {} dies after {changes} changes", self.homes[node].id));
+        self.event_log
+            .note(format!("node {} dies after {changes} changes", self.machines[node].id));
         files.crash_at(files.changes() + changes);
-        self.homes[node].has_bad_disk = true;
-        self.pass(Duration::from_secs(2)).await;
+        self.machines[node].has_bad_disk = true;
+        self.run_for(Duration::from_secs(2)).await;
         self.event_log.count(Event::CrashInWrite, usize::from(files.has_crashed()));
         self.die(node);
         self.return_soon(node).await;
     }
 
     pub(super) fn kill_node(&mut self, node: usize) {
-        self.event_log.note(format!("kill node {}", self.homes[node].id));
-        self.homes[node].kill(&self.network);
+        self.event_log.note(format!("kill node {}", self.machines[node].id));
+        self.machines[node].kill(&self.network);
     }
 
     /// Ends a node that may die, by a kill or, if that is fair, perhaps by a power failure.
@@ -135,9 +156,9 @@ impl World {
     pub(super) fn take_power_or_kill(&mut self, node: usize) -> bool {
         let is_fair = self.site.is_durable || self.may_lose(node);
         if is_fair {
-            self.take_power(node)
+            self.take_power(node);
         } else {
-            self.kill_node(node)
+            self.kill_node(node);
         }
         is_fair
     }
@@ -151,8 +172,9 @@ impl World {
     }
 
     /// Whether it is safe to kill a node abruptly, without risking the last replica of a record.
+    /// While one node has lost records, no other may die.
     pub(super) fn may_die(&mut self, node: usize) -> bool {
-        if self.is_whole() {
+        if self.is_fully_in_sync() {
             self.node_with_loss = None;
         }
         self.node_with_loss.is_none_or(|node_with_loss| node_with_loss == node)
@@ -160,44 +182,49 @@ impl World {
 
     /// Whether it is safe to let a node lose records, without destroying their last replica.
     pub(super) fn may_lose(&self, node: usize) -> bool {
-        !self.site.features.single_node
-            && self.node_with_damage.is_none_or(|node_with_damage| node_with_damage == node)
-            && (self.is_whole() || (self.node_with_loss == Some(node) && self.site.has_elr))
+        if self.site.features.single_node {
+            return false;
+        }
+        let are_others_intact = self.node_with_damage.is_none_or(|damaged| damaged == node);
+        let may_lose_again = self.node_with_loss == Some(node) && self.site.has_elr;
+        are_others_intact && (self.is_fully_in_sync() || may_lose_again)
     }
 
     /// Marks a node as about to lose records. No other node may then die of an earlier fault.
     pub(super) fn mark_losing_records(&mut self, node: usize) {
         self.node_with_loss = Some(node);
-        self.homes.iter().for_each(Home::repair_disks);
+        self.machines.iter().for_each(Machine::repair_disks);
     }
 
-    /// Stops a node gracefully. It leaves the in-sync sets, which may leave only a replica that has lost its records
-    /// and still counts as alive.
+    /// Stops a node gracefully, if it may die. A stopping node leaves the in-sync sets, which could
+    /// leave only a replica there that has lost its records and still counts as alive.
     async fn stop(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.pick_killable() else { return };
         self.stop_node(node).await;
     }
 
     /// Stops a node gracefully, if it runs.
     pub(super) async fn stop_node(&mut self, node: usize) {
-        if self.homes[node].node.is_none() {
+        if self.machines[node].node.is_none() {
             return;
         }
-        self.event_log.note(format!("stop node {}", self.homes[node].id));
-        let stopped = self.homes[node].stop(&self.network).await;
-        self.event_log.note(format!("node {} has stopped: {stopped:?}", self.homes[node].id));
+        self.event_log.note(format!("stop node {}", self.machines[node].id));
+        let stopped = self.machines[node].stop(&self.network).await;
+        self.event_log.note(format!("node {} has stopped: {stopped:?}", self.machines[node].id));
     }
 
+    /// A node loses its power, if that is fair. If all batches are synced, sometimes all nodes do.
     async fn lose_power(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.pick_killable() else { return };
         if self.site.is_durable && self.node_with_loss.is_none() && self.random.below(3) == 0 {
             self.event_log.note("the power fails everywhere");
-            for home in self.homes.iter_mut().filter(|home| home.node.is_some()) {
+            for machine in self.machines.iter_mut().filter(|machine| machine.node.is_some()) {
                 self.event_log.count(Event::PowerFailure, 1);
-                home.lose_power(&self.network, self.random.next_u64());
+                machine.lose_power(&self.network, self.random.next_u64());
             }
             return;
         }
+
         if self.site.is_durable || self.may_lose(node) {
             self.take_power(node);
             self.return_soon(node).await;
@@ -209,71 +236,85 @@ impl World {
         if !self.site.is_durable {
             self.mark_losing_records(node);
         }
-        self.event_log.note(format!("node {} loses its power", self.homes[node].id));
+        self.event_log.note(format!("node {} loses its power", self.machines[node].id));
         self.event_log.count(Event::PowerFailure, 1);
-        self.homes[node].lose_power(&self.network, self.random.next_u64());
+        self.machines[node].lose_power(&self.network, self.random.next_u64());
     }
 
     /// A node gets new disks, or one new disk if it has several.
     fn wipe(&mut self) {
-        let Some(node) = self.one(true) else { return };
-        if !self.is_whole() || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
+        let Some(node) = self.pick_running() else { return };
+        if !self.is_fully_in_sync() || !self.may_lose(node) || self.machines[node].is_sole_keeper()
+        {
             return;
         }
+
         self.mark_losing_records(node);
-        let id = self.homes[node].id;
+        let id = self.machines[node].id;
         let disks = self.site.disks();
         if disks.len() > 1 && self.random.below(3) > 0 {
             let disk = *self.random.one(disks);
             self.event_log.note(format!("node {id} gets a new disk for {disk}"));
             self.event_log.count(Event::DiskReplacement, 1);
-            return self.homes[node].wipe(&self.network, &[disk]);
+            return self.machines[node].wipe(&self.network, &[disk]);
         }
+
         self.node_with_damage = None;
         self.event_log.note(format!("node {id} gets new disks"));
         let metadata = (self.site.voters == Voters::Replaced).then_some(METADATA);
-        self.homes[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
+        self.machines[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
         self.metadata.forget(id);
     }
 
     /// A node restarts with one bit flipped in its old records. From then on no other node may lose records. Sometimes
     /// all its records are read, so that the node repairs them.
-    async fn rot(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.is_whole() && self.may_lose(*node))
-        else {
+    async fn corrupt_segment(&mut self) {
+        let Some(node) = self.pick_running() else { return };
+        if !self.is_fully_in_sync() || !self.may_lose(node) {
             return;
-        };
+        }
+
         self.mark_losing_records(node);
-        self.homes[node].kill(&self.network);
-        if let Some(path) = self.homes[node].rot(&mut self.random) {
-            let id = self.homes[node].id;
+        self.machines[node].kill(&self.network);
+        if let Some(path) = self.machines[node].corrupt_segment(&mut self.random) {
+            let id = self.machines[node].id;
             self.event_log.note(format!("node {id} restarts, with a damaged {}", path.display()));
             self.node_with_damage = Some(node);
-            self.homes[node].has_rotted = true;
+            self.machines[node].has_rotted = true;
         }
+
         self.start(node);
         if self.random.below(2) == 0 {
-            self.pass(Duration::from_millis(3_000)).await;
+            self.run_for(Duration::from_millis(3_000)).await;
             self.read_logs(node).await;
         }
     }
 
     /// Whether every node sees all replicas of all partitions in sync, all controllers vote, and no disk is dead or
     /// hangs. Then every replica has all acknowledged records.
-    pub(super) fn is_whole(&self) -> bool {
-        let nodes: Vec<&Node> = self.homes.iter().filter_map(|home| home.node.as_ref()).collect();
+    pub(super) fn is_fully_in_sync(&self) -> bool {
+        let nodes: Vec<&Node> =
+            self.machines.iter().filter_map(|machine| machine.node.as_ref()).collect();
+        if nodes.len() != self.machines.len() {
+            return false;
+        }
+        if self.machines.iter().any(|machine| machine.lacks_disk() || machine.has_unhealthy_disk())
+        {
+            return false;
+        }
+
+        // Each node's view counts only if it has published all committed metadata.
         let committed = nodes.iter().map(|node| node.quorum().high_watermark()).max();
-        nodes.len() == self.homes.len()
-            && !self.homes.iter().any(|home| home.lacks_disk() || home.has_unhealthy_disk())
-            && nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_healthy(node))
+        nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_healthy(node))
     }
 
-    /// Whether the metadata of `node` has all brokers alive, and all replicas in sync.
+    /// Whether `node` sees all brokers alive, all controllers voting, and all replicas in sync, and
+    /// is changing no in-sync set itself.
     fn is_healthy(&self, node: &Node) -> bool {
         let image = node.image();
-        let is_alive = |home: &Home| {
-            let broker = image.cluster.broker(home.id).filter(|broker| broker.is_active());
-            let incarnation = home.node.as_ref().map(Node::incarnation_id);
+        let is_alive = |machine: &Machine| {
+            let broker = image.cluster.broker(machine.id).filter(|broker| broker.is_active());
+            let incarnation = machine.node.as_ref().map(Node::incarnation_id);
             broker.is_some_and(|broker| Some(broker.incarnation_id) == incarnation)
         };
         let is_in_sync = |partition: &PartitionRegistration| {
@@ -282,22 +323,25 @@ impl World {
                 && partition.isr.len() == partition.replicas.len()
                 && partition.replicas.iter().all(|id| self.node_with(Some(*id)).is_some())
         };
+
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let voters = node.quorum().voters();
-        let votes = |home: &Home| voters.get(home.id).is_some() && home.role() != Some("observer");
-        self.homes.iter().all(|home| is_alive(home) || !home.is_broker())
-            && self.homes.iter().all(|home| votes(home) || !home.is_controller())
+        let votes = |machine: &Machine| {
+            voters.get(machine.id).is_some() && machine.role() != Some("observer")
+        };
+        self.machines.iter().all(|machine| is_alive(machine) || !machine.is_broker())
+            && self.machines.iter().all(|machine| votes(machine) || !machine.is_controller())
             && partitions.all(|(_, partition)| is_in_sync(partition))
             && node.replicas().all().iter().all(|replica| replica.proposal().is_none())
     }
 
     /// Cuts one or all network links of a node, one-way or both ways. Clients may be cut off from it too.
     fn cut(&mut self) {
-        let node = self.random.below(self.homes.len());
-        let id = self.homes[node].id;
-        let here = self.homes[node].ip;
+        let node = self.random.below(self.machines.len());
+        let id = self.machines[node].id;
+        let here = self.machines[node].ip;
         let mut others: Vec<_> =
-            self.homes.iter().map(|home| home.ip).filter(|other| *other != here).collect();
+            self.machines.iter().map(|machine| machine.ip).filter(|other| *other != here).collect();
         if self.random.below(2) == 0 {
             self.random.shuffle(&mut others);
             others.truncate(1);
@@ -305,22 +349,23 @@ impl World {
         if self.random.below(3) == 0 {
             others.push(self.site.ip_of(CLIENTS));
         }
-        let way = self.random.below(3);
+
+        let direction = self.random.below(3);
         let names = ["all it sends", "all it receives", "everything"];
-        self.event_log.note(format!("node {id} loses {} with {others:?}", names[way]));
+        self.event_log.note(format!("node {id} loses {} with {others:?}", names[direction]));
         let cut = Link { is_cut: true, ..Link::default() };
         for other in others {
-            if way != 1 {
+            if direction != 1 {
                 self.network.set_link(here, other, cut);
             }
-            if way != 0 {
+            if direction != 0 {
                 self.network.set_link(other, here, cut);
             }
         }
     }
 
     fn slow_down(&mut self) {
-        let nodes = self.homes.iter().map(|home| home.ip);
+        let nodes = self.machines.iter().map(|machine| machine.ip);
         let hosts: Vec<_> = nodes.chain([self.site.ip_of(CLIENTS)]).collect();
         let from = *self.random.one(&hosts);
         let to = *self.random.one(&hosts);
@@ -332,35 +377,35 @@ impl World {
     fn repair(&mut self) {
         self.event_log.note("the network is repaired, and all disks answer and have free space");
         self.network.repair();
-        self.homes.iter().for_each(Home::make_room);
-        self.homes.iter().for_each(Home::wake_disks);
-        self.homes.iter().for_each(Home::repair_store);
+        self.machines.iter().for_each(Machine::make_room);
+        self.machines.iter().for_each(Machine::wake_disks);
+        self.machines.iter().for_each(Machine::repair_store);
     }
 
     /// Makes the next disk operation of some kind fail, once.
     fn fail_call(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.pick_killable() else { return };
         let calls = [Call::Write, Call::Sync, Call::Read, Call::Open, Call::Create];
         let call = *self.random.one(&calls);
-        self.event_log.note(format!("the next {call:?} of node {} fails", self.homes[node].id));
-        self.homes[node].files().fail_next(call, io::ErrorKind::Other);
-        self.homes[node].has_bad_disk = true;
+        self.event_log.note(format!("the next {call:?} of node {} fails", self.machines[node].id));
+        self.machines[node].files().fail_next(call, io::ErrorKind::Other);
+        self.machines[node].has_bad_disk = true;
     }
 
     /// Fills a disk until the faults are next repaired, or until the process starts again.
     fn fill_disk(&mut self) {
-        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.pick_killable() else { return };
         let directory = *self.random.one(&[self.site.disks(), &[METADATA]].concat());
-        self.event_log.note(format!("node {} has no room in {directory}", self.homes[node].id));
-        self.homes[node].files().fill_under(Some(Path::new(directory)));
-        self.homes[node].has_bad_disk = true;
+        self.event_log.note(format!("node {} has no room in {directory}", self.machines[node].id));
+        self.machines[node].files().fill_under(Some(Path::new(directory)));
+        self.machines[node].has_bad_disk = true;
     }
 
     fn set_clock(&mut self) {
-        let node = self.random.below(self.homes.len());
+        let node = self.random.below(self.machines.len());
         let by_ms = [-3_600_000, -5_000, 5_000, 3_600_000][self.random.below(4)];
         self.event_log
-            .note(format!("the clock of node {} is set by {by_ms} ms", self.homes[node].id));
-        self.homes[node].clock.set_by(by_ms);
+            .note(format!("the clock of node {} is set by {by_ms} ms", self.machines[node].id));
+        self.machines[node].clock.set_by(by_ms);
     }
 }

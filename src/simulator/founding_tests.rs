@@ -157,7 +157,7 @@ impl Run {
     }
 
     fn check(&mut self) {
-        self.event_log.look();
+        self.event_log.count_check();
         // After the loss of all first disks, the other nodes still have the earlier cluster.
         let judged = if self.is_reckless { (0..FIRST).collect() } else { self.members() };
         let ids: BTreeSet<_> = judged.iter().filter_map(|at| Some(self.stored(*at)?.0)).collect();
@@ -167,7 +167,7 @@ impl Run {
             self.led.extend(led.map(|(id, _)| id));
         }
         if ids.len() > 1 || (!self.is_reckless && self.led.len() > 1) {
-            self.event_log.find(format!("two clusters: {ids:?} on disks, {:?} led", self.led));
+            self.event_log.report(format!("two clusters: {ids:?} on disks, {:?} led", self.led));
         }
         if self.wiped.is_some() && self.is_complete() {
             self.wiped = None;
@@ -175,7 +175,7 @@ impl Run {
     }
 
     /// Lets up to `time_ms` pass. True as soon as `is_done` is.
-    async fn pass(&mut self, time_ms: usize, is_done: fn(&Self) -> bool) -> bool {
+    async fn run_for(&mut self, time_ms: usize, is_done: fn(&Self) -> bool) -> bool {
         for _ in 0..=time_ms / LOOK_MS {
             tokio::time::sleep(Duration::from_millis(LOOK_MS as u64)).await;
             self.check();
@@ -203,15 +203,15 @@ impl Run {
                 // The process dies somewhere in its formatting.
                 let files = &self.machines[at].files;
                 files.crash_at(files.changes() + self.random.below(12) as u64);
-                self.pass(1_000, |_| false).await;
+                self.run_for(1_000, |_| false).await;
                 self.crash(at);
             }
             6..=8 if self.stored(0).is_none() => {
                 // The founder fails just after founding, while its answers are under way.
                 members.iter().for_each(|at| self.start(*at));
-                self.pass(5_000, |run| run.stored(0).is_some()).await;
+                self.run_for(5_000, |run| run.stored(0).is_some()).await;
                 let time_ms = self.random.below(500);
-                self.pass(time_ms, |_| false).await;
+                self.run_for(time_ms, |_| false).await;
                 if self.random.below(4) == 0 {
                     self.crash(0)
                 } else {
@@ -223,7 +223,7 @@ impl Run {
             _ => members.iter().for_each(|at| self.start(*at)),
         }
         let time_ms = self.random.below(700);
-        self.pass(time_ms, |_| false).await;
+        self.run_for(time_ms, |_| false).await;
     }
 }
 
@@ -249,9 +249,9 @@ fn empty_nodes_never_begin_two_clusters() {
             run.network.repair();
             run.members().into_iter().for_each(|at| run.start(at));
             if run.is_reckless {
-                run.pass(3_000, |_| false).await;
-            } else if !run.pass(60_000, Run::is_complete).await {
-                run.event_log.find("the nodes do not become one cluster with all voters");
+                run.run_for(3_000, |_| false).await;
+            } else if !run.run_for(60_000, Run::is_complete).await {
+                run.event_log.report("the nodes do not become one cluster with all voters");
             }
         });
         assert!(outcome.is_ok(), "{}", outcome.err().as_ref().map(text).unwrap_or_default());

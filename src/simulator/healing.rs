@@ -3,84 +3,93 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::home::Home;
+use crate::home::Machine;
 use crate::world::World;
 
 /// How long the cluster may take to recover after all faults have ended.
 const HEALING_MAX: Duration = Duration::from_secs(180);
 /// The interval between two checks whether the cluster has recovered.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of successful operations that each client needs after the faults have ended.
 const SUCCESSES: u64 = 2;
 
 impl World {
-    /// Ends all faults, and waits until the cluster is healthy.
+    /// Ends all faults, and waits until all replicas are in sync and every client has succeeded
+    /// again.
     pub(super) async fn heal(&mut self) {
         self.event_log.note("all faults end");
         self.shared.groups.borrow_mut().is_calm = true;
         self.network.repair();
-        self.homes.iter().for_each(Home::repair_disks);
-        self.homes.iter().for_each(Home::repair_store);
-        self.homes.iter_mut().for_each(|home| home.set_dead_disk(None));
+        self.machines.iter().for_each(Machine::repair_disks);
+        self.machines.iter().for_each(Machine::repair_store);
+        for machine in &mut self.machines {
+            machine.set_dead_disk(None);
+        }
+
         let before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;
         let mut started = BTreeSet::new();
         loop {
-            for node in 0..self.homes.len() {
+            for node in 0..self.machines.len() {
                 // A restart, as operators do after a disk has failed.
-                if self.homes[node].has_offline_replicas() || self.homes[node].lacks_disk() {
+                if self.machines[node].has_offline_replicas() || self.machines[node].lacks_disk() {
                     self.stop_node(node).await;
                 }
-                if self.homes[node].node.is_none() {
+                if self.machines[node].node.is_none() {
                     if !started.insert(node) {
-                        let id = self.homes[node].id;
+                        let id = self.machines[node].id;
                         self.event_log
-                            .find(format!("node {id} needs a second restart after all faults"));
+                            .report(format!("node {id} needs a second restart after all faults"));
                     }
                     self.start(node);
                 }
             }
-            self.pass(LOOK).await;
-            waited += LOOK;
+
+            self.run_for(CHECK_INTERVAL).await;
+            waited += CHECK_INTERVAL;
             let progress = self.shared.progress.borrow().clone();
-            let hungry: Vec<_> = before
+            let unserved: Vec<_> = before
                 .iter()
                 .filter(|(name, count)| {
                     progress.get(*name).is_none_or(|now| now - *count < SUCCESSES)
                 })
                 .map(|(name, _)| *name)
                 .collect();
-            if self.event_log.has_findings() || (hungry.is_empty() && self.is_whole()) {
+            if self.event_log.has_findings() || (unserved.is_empty() && self.is_fully_in_sync()) {
                 return;
             }
             if waited >= HEALING_MAX {
-                return self.complain(&hungry);
+                return self.report_unhealed(&unserved);
             }
         }
     }
 
-    fn complain(&self, hungry: &[&str]) {
+    /// Reports that the cluster has not recovered in time. `unserved` are the clients without
+    /// success.
+    fn report_unhealed(&self, unserved: &[&str]) {
         let seconds = HEALING_MAX.as_secs();
-        if !hungry.is_empty() {
-            self.event_log.find(format!("{hungry:?} are not served {seconds} s after all faults"));
+        if !unserved.is_empty() {
+            self.event_log
+                .report(format!("{unserved:?} are not served {seconds} s after all faults"));
         }
-        if self.is_whole() {
+        if self.is_fully_in_sync() {
             return;
         }
-        self.event_log.find(format!("replicas or voters are missing {seconds} s after all faults"));
+        self.event_log
+            .report(format!("replicas or voters are missing {seconds} s after all faults"));
         self.describe();
     }
 
     /// Notes each node's view of the quorum, and of the brokers and partitions that are not healthy.
     pub(super) fn describe(&self) {
-        for home in &self.homes {
-            let Some(node) = &home.node else { continue };
+        for machine in &self.machines {
+            let Some(node) = &machine.node else { continue };
             let image = node.image();
             let offset = image.provenance.offset;
             let quorum = node.quorum();
             self.event_log.note(format!(
                 "node {}: metadata up to {offset} of {}, {} in {:?}, voters {}",
-                home.id,
+                machine.id,
                 quorum.high_watermark(),
                 quorum.role(),
                 quorum.leader_and_epoch(),

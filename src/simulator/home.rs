@@ -69,7 +69,7 @@ pub(super) struct Site {
     pub(super) has_elr: bool,
     /// Whether each batch is synced before it is acknowledged. Then all machines may lose their power at once.
     pub(super) is_durable: bool,
-    /// Bit `id` says whether that node has its leaders stream to it.
+    /// A bit mask: bit `id % 8` says whether that node has its leaders stream records to it.
     streaming: usize,
     /// How the file systems and kernels of the machines behave.
     quirks: Quirks,
@@ -92,12 +92,14 @@ impl fmt::Display for Site {
 }
 
 impl Site {
-    /// A cluster that is not formatted yet.
+    /// Draws the kind of a cluster that is not formatted yet.
     pub(super) fn new(random: &mut Random, features: Features, subnet: u8) -> Self {
         let voters = [Voters::Fixed, Voters::Removed, Voters::Replaced][random.below(3)];
         // The only voter cannot be removed.
-        let is_needed = features.single_node && voters == Voters::Removed;
-        let voters = if is_needed { Voters::Replaced } else { voters };
+        let removes_sole_voter = features.single_node && voters == Voters::Removed;
+        let voters = if removes_sole_voter { Voters::Replaced } else { voters };
+        // Lazy: the directory ids are drawn below, after the cluster's id, and only if they are
+        // needed.
         let initial_voters = features.controllers().map(|id| InitialVoter {
             id,
             directory_id: Uuid::random(),
@@ -105,6 +107,7 @@ impl Site {
             port: 9093,
         });
         let is_durable = random.below(3) == 0;
+
         Self {
             cluster_id: Uuid::random().to_string(),
             subnet,
@@ -155,7 +158,7 @@ fn ip_in(subnet: u8, id: NodeId) -> IpAddr {
 }
 
 /// One node's machine: its files, its clock and its process.
-pub(super) struct Home {
+pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) ip: IpAddr,
     pub(super) clock: Clock,
@@ -174,15 +177,16 @@ pub(super) struct Home {
     has_disk_fault: Cell<bool>,
     /// Whether this node's process has died since its replica of the compacted topic was last checked.
     pub(super) is_audit_due: bool,
+    /// The node's process, while it runs.
     pub(super) node: Option<Node>,
 }
 
-impl Home {
+impl Machine {
     /// A machine with formatted directories. Its clock gains `gain` milliseconds in a million.
     pub(super) fn new(id: NodeId, site: &Site, gain: i64, store: &Memory) -> Self {
         let config = config(id, site);
         let files = MemoryFiles::with(site.quirks);
-        let home = Self {
+        let machine = Self {
             id,
             ip: site.ip_of(id),
             clock: Clock::simulated(BEGINNING, gain),
@@ -197,8 +201,13 @@ impl Home {
             is_audit_due: false,
             node: None,
         };
-        home.format(site.initial_voters.clone().filter(|_| home.is_controller()));
-        home
+        machine.format(machine.initial_voters());
+        machine
+    }
+
+    /// The voters with which a controller of a new cluster is formatted, if they are in the log.
+    fn initial_voters(&self) -> Option<Vec<InitialVoter>> {
+        if self.is_controller() { self.site.initial_voters.clone() } else { None }
     }
 
     /// Formats the directories that are new.
@@ -241,22 +250,22 @@ impl Home {
 
     /// Kills the node's process. Everything that it has written survives, even if it was not synced.
     pub(super) fn kill(&mut self, network: &Network) {
-        let left = self.files.after_kill();
-        self.end(left);
+        let surviving = self.files.after_kill();
+        self.end(surviving);
         network.kill(self.ip);
     }
 
     /// Takes the power from the machine. Anything that was not synced may be lost.
     pub(super) fn lose_power(&mut self, network: &Network, seed: u64) {
-        let left = self.files.after_power_loss(seed);
-        self.end(left);
+        let surviving = self.files.after_power_loss(seed);
+        self.end(surviving);
         network.switch_off(self.ip);
     }
 
     /// Like `lose_power`, on a machine that writes each file back in order.
     pub(super) fn lose_file_ends(&mut self, network: &Network, seed: u64) {
-        let left = self.files.after_ordered_power_loss(seed);
-        self.end(left);
+        let surviving = self.files.after_ordered_power_loss(seed);
+        self.end(surviving);
         network.switch_off(self.ip);
     }
 
@@ -267,9 +276,9 @@ impl Home {
     }
 
     /// Like `wipe`, and formats the disks as for a new cluster, with the same ids.
-    pub(super) fn found_again(&mut self, network: &Network, directories: &[&str]) {
+    pub(super) fn wipe_as_new_cluster(&mut self, network: &Network, directories: &[&str]) {
         self.erase(network, directories);
-        self.format(self.site.initial_voters.clone().filter(|_| self.is_controller()));
+        self.format(self.initial_voters());
     }
 
     fn erase(&mut self, network: &Network, directories: &[&str]) {
@@ -290,25 +299,31 @@ impl Home {
     /// Like `put_back`, for the log directories alone.
     pub(super) fn put_back_logs(&mut self, network: &Network, copy: &MemoryFiles) {
         self.erase(network, self.site.disks());
-        self.site.disks().iter().for_each(|disk| self.files.copy_from(copy, Path::new(disk)));
+        for disk in self.site.disks() {
+            self.files.copy_from(copy, Path::new(disk));
+        }
     }
 
-    /// Keeps the files `left` for the next process, and makes all file operations of the current one fail.
-    fn end(&mut self, left: MemoryFiles) {
+    /// Ends the current process: all its file operations fail from now on. The next process gets
+    /// the files `surviving`.
+    fn end(&mut self, surviving: MemoryFiles) {
         self.files.crash_at(self.files.changes());
-        self.files = left;
+        self.files = surviving;
         self.is_audit_due = true;
         if let Some(node) = self.node.take() {
             drop(task::spawn(node.abandon()));
         }
     }
 
-    /// Whether a failed disk has taken replicas offline. They stay so until the next start. One whose log was missing
-    /// at the start must return by itself.
+    /// Whether a failed disk has taken replicas offline, which stay so until the next start. A
+    /// replica whose log was missing at the start does not count: it must return by itself.
     pub(super) fn has_offline_replicas(&self) -> bool {
         let node = self.node.as_ref();
         node.is_some_and(|node| {
-            node.replicas().all().iter().any(|it| it.is_offline() && !it.status().lacks_log())
+            node.replicas()
+                .all()
+                .iter()
+                .any(|replica| replica.is_offline() && !replica.status().lacks_log())
         })
     }
 
@@ -340,7 +355,9 @@ impl Home {
     pub(super) fn serves(&self) -> bool {
         self.node.as_ref().is_some_and(|node| {
             let broker = node.image().cluster.broker(self.id).cloned();
-            broker.is_some_and(|one| one.is_active() && one.incarnation_id == node.incarnation_id())
+            broker.is_some_and(|broker| {
+                broker.is_active() && broker.incarnation_id == node.incarnation_id()
+            })
         })
     }
 
@@ -349,13 +366,15 @@ impl Home {
         self.node.as_ref().map(|node| node.quorum().role())
     }
 
-    /// Changes one bit of a batch in a closed segment, and gives the segment's path; none if there is no such segment.
-    pub(super) fn rot(&self, random: &mut Random) -> Option<PathBuf> {
+    /// Flips one bit of a random batch in a closed segment, and returns the segment's path. `None`
+    /// if there is no such segment.
+    pub(super) fn corrupt_segment(&self, random: &mut Random) -> Option<PathBuf> {
         let mut closed = Vec::new();
         for dir in self.replicated_logs() {
             let names = self.files.list(&dir).ok()?.into_iter().map(|entry| entry.name);
             let mut logs: Vec<_> = names.filter(|name| name.ends_with(".log")).collect();
             logs.sort_unstable();
+            // The last segment is the active one.
             logs.pop();
             closed.extend(logs.iter().map(|name| dir.join(name)));
         }
@@ -363,13 +382,14 @@ impl Home {
         if closed.is_empty() {
             return None;
         }
+
         let path = random.one(&closed).clone();
         let bytes = self.files.read(&path).ok()?;
         let sizes: Vec<_> =
             split(&bytes).filter_map(Result::ok).map(|batch| batch.bytes().len()).collect();
-        let at = random.below(sizes.len().max(1));
-        let size = sizes.get(at).filter(|size| **size > UNCHECKED_BYTES)?;
-        let byte = sizes[..at].iter().sum::<usize>()
+        let index = random.below(sizes.len().max(1));
+        let size = sizes.get(index).filter(|size| **size > UNCHECKED_BYTES)?;
+        let byte = sizes[..index].iter().sum::<usize>()
             + UNCHECKED_BYTES
             + random.below(size - UNCHECKED_BYTES);
         self.files.flip_bit(&path, (byte * 8 + random.below(8)) as u64).ok()?;
@@ -394,15 +414,20 @@ impl Home {
         self.make_room();
     }
 
-    /// Lets the disk of a directory hang or be slow, until [`Home::wake_disks`] or the end of the process.
+    /// Lets the disk of a directory hang or be slow, until [`Machine::wake_disks`] or the end of
+    /// the process.
     pub(super) fn set_disk_fault(&self, directory: &str, fault: Fault) {
-        self.node.iter().for_each(|node| node.set_disk_fault(Path::new(directory), fault));
+        if let Some(node) = &self.node {
+            node.set_disk_fault(Path::new(directory), fault);
+        }
         self.has_disk_fault.set(true);
     }
 
     /// Ends the hangs and delays of all disks.
     pub(super) fn wake_disks(&self) {
-        self.node.iter().for_each(Node::end_disk_faults);
+        if let Some(node) = &self.node {
+            node.end_disk_faults();
+        }
         self.has_disk_fault.set(false);
     }
 
@@ -433,14 +458,18 @@ impl Home {
     }
 }
 
+/// The configuration of node `id`.
 fn config(id: NodeId, site: &Site) -> Config {
     let ip = site.ip_of(id);
     let is_controller = site.features.controllers().contains(&id);
-    let (roles, listeners) = match is_controller {
-        true if !site.features.is_broker(id) => ("controller", format!("CONTROLLER://{ip}:9093")),
-        true => ("broker,controller", format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093")),
-        false => ("broker", format!("PLAINTEXT://{ip}:9092")),
+    let (roles, listeners) = if !is_controller {
+        ("broker", format!("PLAINTEXT://{ip}:9092"))
+    } else if site.features.is_broker(id) {
+        ("broker,controller", format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093"))
+    } else {
+        ("controller", format!("CONTROLLER://{ip}:9093"))
     };
+
     let is_dynamic = site.voters != Voters::Fixed;
     let controller = |id| {
         if is_dynamic {
@@ -450,11 +479,11 @@ fn config(id: NodeId, site: &Site) -> Config {
         }
     };
     let controllers = site.features.controllers().map(controller).collect::<Vec<_>>().join(",");
-    let quorum =
+    let quorum_key =
         if is_dynamic { "controller.quorum.bootstrap.servers" } else { "controller.quorum.voters" };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
     let stream_min_ms = if site.streaming >> (id % 8) & 1 == 1 { "0" } else { "-1" };
-    let joins = if is_dynamic && is_controller { "true" } else { "false" };
+    let auto_join = if is_dynamic && is_controller { "true" } else { "false" };
     let gone_ms = HEALER_GONE.as_millis().to_string();
     let with_racks = [
         ("broker.rack", rack_of(id)),
@@ -464,6 +493,7 @@ fn config(id: NodeId, site: &Site) -> Config {
         // Each empty record of the metadata log is work for every node.
         ("metadata.max.idle.interval.ms", "2000"),
     ];
+
     let id = id.to_string();
     let disks = site.disks().join(",");
     let lock_ms = worker::LOCK_MS.to_string();
@@ -473,8 +503,8 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("node.id", id.as_str()),
         ("listeners", &listeners),
         ("controller.listener.names", "CONTROLLER"),
-        (quorum, &controllers),
-        ("controller.quorum.auto.join.enable", joins),
+        (quorum_key, &controllers),
+        ("controller.quorum.auto.join.enable", auto_join),
         ("log.dirs", &disks),
         ("metadata.log.dir", METADATA),
         ("log.flush.interval.messages", flush),
@@ -482,14 +512,25 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("group.share.record.lock.duration.ms", &lock_ms),
         ("group.share.delivery.count.limit", &limit),
     ];
-    let settings = settings
-        .into_iter()
-        .chain(with_racks.into_iter().filter(|_| site.features.racks))
-        .chain(SETTINGS.iter().chain(&site.defaults).copied())
-        .chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering))
-        .chain(tables::SETTINGS.iter().copied().filter(|_| site.features.tables))
-        .chain(SINGLE_NODE.iter().copied().filter(|_| site.features.single_node))
-        .chain(groups::SETTINGS.iter().copied().filter(|_| site.features.groups));
+
+    // A later value of a key replaces an earlier one.
+    let mut settings = settings.to_vec();
+    if site.features.racks {
+        settings.extend(with_racks);
+    }
+    settings.extend(SETTINGS);
+    settings.extend(&site.defaults);
+    let optional = [
+        (site.features.tiering, tiering::SETTINGS),
+        (site.features.tables, tables::SETTINGS),
+        (site.features.single_node, SINGLE_NODE),
+        (site.features.groups, groups::SETTINGS),
+    ];
+    for (is_enabled, feature_settings) in optional {
+        if is_enabled {
+            settings.extend(feature_settings);
+        }
+    }
     Config::from_map(settings).expect("the settings of a simulated node are valid")
 }
 

@@ -22,14 +22,14 @@ struct Records {
 }
 
 /// The records that clients know of, by partition.
-pub(super) struct Known {
+pub(super) struct KnownRecords {
     event_log: EventLog,
     partitions: BTreeMap<TopicPartition, Records>,
     /// The values in transactions that a client has asked to commit.
     decided: BTreeSet<String>,
 }
 
-impl Known {
+impl KnownRecords {
     pub(super) const fn new(event_log: EventLog) -> Self {
         Self { event_log, partitions: BTreeMap::new(), decided: BTreeSet::new() }
     }
@@ -43,114 +43,125 @@ impl Known {
     /// the record is missing at the end, and its value is at another offset.
     pub(super) fn learn_committed(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         offset: Offset,
         value: &str,
         how: &str,
     ) {
-        if place.topic == OUTPUT && !self.decided.contains(value) {
-            self.event_log.find(format!("{place}: {value} was {how}, and nobody has committed it"));
+        if tp.topic == OUTPUT && !self.decided.contains(value) {
+            self.event_log.report(format!("{tp}: {value} was {how}, and nobody has committed it"));
         }
-        self.learn(place, offset, value, how);
+        self.learn(tp, offset, value, how);
     }
 
-    /// Records a record that was acknowledged to a producer, or that a consumer has seen.
-    pub(super) fn learn(&mut self, place: &TopicPartition, offset: Offset, value: &str, how: &str) {
-        let records = self.partitions.entry(place.clone()).or_default();
+    /// Notes a record that was acknowledged to a producer, or that a consumer has seen, and checks
+    /// it against what is known. `how` tells in a finding how the record was learned.
+    pub(super) fn learn(&mut self, tp: &TopicPartition, offset: Offset, value: &str, how: &str) {
+        let records = self.partitions.entry(tp.clone()).or_default();
         match records.by_offset.entry(offset) {
             Entry::Occupied(known) if known.get() != value => {
                 let known = known.get();
                 self.event_log
-                    .find(format!("{place}@{offset} was {known}, and is {value} as {how}"));
+                    .report(format!("{tp}@{offset} was {known}, and is {value} as {how}"));
             }
             Entry::Occupied(_) => return,
-            Entry::Vacant(slot) => drop(slot.insert(value.to_owned())),
+            Entry::Vacant(slot) => {
+                slot.insert(value.to_owned());
+            }
         }
+
         if let Some(other) = records.offsets.insert(value.to_owned(), offset)
             && other != offset
         {
-            self.event_log
-                .find(format!("{place} has {value} at {other} and at {offset}, as {how}"));
+            self.event_log.report(format!("{tp} has {value} at {other} and at {offset}, as {how}"));
         }
     }
 
-    /// Compares all records of a partition with the known ones, and checks their order.
-    pub(super) fn compare(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
-        let Some(records) = self.partitions.get(place) else { return };
+    /// Checks that `found`, all records of a partition, has each known record that may not be
+    /// missing, and that the records of each producer are in order.
+    pub(super) fn compare(&self, tp: &TopicPartition, found: &BTreeMap<Offset, String>) {
+        let Some(records) = self.partitions.get(tp) else { return };
         let lost = records
             .by_offset
             .range(records.deleted..)
             .find(|(offset, _)| !found.contains_key(offset) && !records.excused.contains(offset));
         if let Some((offset, value)) = lost {
-            self.event_log.find(format!("{place}@{offset}: {value} is lost"));
+            self.event_log.report(format!("{tp}@{offset}: {value} is lost"));
         }
+
         // A producer numbers its records, and sends one batch after the other.
         let mut latest: BTreeMap<&str, u64> = BTreeMap::new();
         for (offset, value) in found {
             let (name, number) = value.split_once('/').unwrap_or_default();
             let Ok(number) = number.parse::<u64>() else {
-                self.event_log.find(format!("{place}@{offset}: nobody has sent {value:?}"));
+                self.event_log.report(format!("{tp}@{offset}: nobody has sent {value:?}"));
                 continue;
             };
             if latest.insert(name, number).is_some_and(|before| before >= number) {
-                self.event_log
-                    .find(format!("{place}@{offset}: {value} comes after a later record"));
+                self.event_log.report(format!("{tp}@{offset}: {value} comes after a later record"));
             }
         }
     }
 
     /// Checks that all records of a partition without transactions and compaction have consecutive offsets.
-    pub(super) fn check_gaps(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
-        let expected = std::iter::once(0).chain(found.keys().map(|offset| offset + 1));
-        let mut pairs = expected.map(|at| self.next_readable(place, at)).zip(found.keys());
-        let is_allowed = |at| self.partitions.get(place).is_some_and(|all| all.gaps.contains(&at));
-        let gap = pairs.find(|(expected, offset)| expected < *offset && !is_allowed(*expected));
-        if let Some((expected, offset)) = gap {
-            self.event_log.find(format!("{place} has a gap from {expected} to {offset}"));
+    pub(super) fn check_gaps(&self, tp: &TopicPartition, found: &BTreeMap<Offset, String>) {
+        let mut next = 0;
+        for &offset in found.keys() {
+            let expected = self.next_readable(tp, next);
+            let is_allowed =
+                self.partitions.get(tp).is_some_and(|records| records.gaps.contains(&expected));
+            if expected < offset && !is_allowed {
+                self.event_log.report(format!("{tp} has a gap from {expected} to {offset}"));
+                return;
+            }
+            next = offset + 1;
         }
     }
 
     /// Records that a client is about to request the deletion of the records below `offset`.
-    pub(super) fn delete(&mut self, place: &TopicPartition, offset: Offset) {
-        let records = self.partitions.entry(place.clone()).or_default();
+    pub(super) fn delete(&mut self, tp: &TopicPartition, offset: Offset) {
+        let records = self.partitions.entry(tp.clone()).or_default();
         records.deleted = records.deleted.max(offset);
     }
 
     /// The first offset of a partition that nobody has asked to delete.
-    pub(super) fn deleted(&self, place: &TopicPartition) -> Offset {
-        self.partitions.get(place).map_or(0, |records| records.deleted)
+    pub(super) fn deleted(&self, tp: &TopicPartition) -> Offset {
+        self.partitions.get(tp).map_or(0, |records| records.deleted)
     }
 
     /// The offsets of the known records of a partition that nobody has asked to delete.
-    pub(super) fn kept(&self, place: &TopicPartition) -> impl Iterator<Item = Offset> {
-        let records = self.partitions.get(place).into_iter();
-        records.flat_map(|all| all.by_offset.range(all.deleted..)).map(|(offset, _)| *offset)
+    pub(super) fn kept(&self, tp: &TopicPartition) -> impl Iterator<Item = Offset> {
+        self.partitions
+            .get(tp)
+            .into_iter()
+            .flat_map(|records| records.by_offset.range(records.deleted..))
+            .map(|(offset, _)| *offset)
     }
 
     /// Allows these records to be missing, because the store is about to lose their object.
-    pub(super) fn excuse(&mut self, place: &TopicPartition, offsets: Range<Offset>) {
-        self.partitions.entry(place.clone()).or_default().excused = offsets;
+    pub(super) fn excuse(&mut self, tp: &TopicPartition, offsets: Range<Offset>) {
+        self.partitions.entry(tp.clone()).or_default().excused = offsets;
     }
 
     /// Allows a gap from `offset` on: a log that has lost these records keeps its later ones. This excuses no record
     /// that another disk had.
-    pub(super) fn allow_gap(&mut self, place: TopicPartition, offset: Offset) {
-        self.partitions.entry(place).or_default().gaps.insert(offset);
+    pub(super) fn allow_gap(&mut self, tp: TopicPartition, offset: Offset) {
+        self.partitions.entry(tp).or_default().gaps.insert(offset);
     }
 
     /// Whether a record was in the object that the store has lost.
-    pub(super) fn is_excused(&self, place: &TopicPartition, offset: Offset) -> bool {
-        self.partitions.get(place).is_some_and(|records| records.excused.contains(&offset))
+    pub(super) fn is_excused(&self, tp: &TopicPartition, offset: Offset) -> bool {
+        self.partitions.get(tp).is_some_and(|records| records.excused.contains(&offset))
     }
 
     /// The first offset in the object that the object store has lost, if it has lost one.
-    pub(super) fn first_excused(&self, place: &TopicPartition) -> Option<Offset> {
-        self.partitions.get(place)?.excused.clone().next()
+    pub(super) fn first_excused(&self, tp: &TopicPartition) -> Option<Offset> {
+        self.partitions.get(tp)?.excused.clone().next()
     }
 
     /// The first offset from `offset` on that must be readable.
-    pub(super) fn next_readable(&self, place: &TopicPartition, offset: Offset) -> Offset {
-        let Some(Records { deleted, excused, .. }) = self.partitions.get(place) else {
+    pub(super) fn next_readable(&self, tp: &TopicPartition, offset: Offset) -> Offset {
+        let Some(Records { deleted, excused, .. }) = self.partitions.get(tp) else {
             return offset;
         };
         let offset = offset.max(*deleted);
@@ -158,8 +169,8 @@ impl Known {
     }
 
     /// The offset after the last known record of a partition.
-    pub(super) fn end(&self, place: &TopicPartition) -> Offset {
-        let last = self.partitions.get(place).and_then(|known| known.by_offset.last_key_value());
+    pub(super) fn end(&self, tp: &TopicPartition) -> Offset {
+        let last = self.partitions.get(tp).and_then(|known| known.by_offset.last_key_value());
         last.map_or(0, |(offset, _)| offset + 1)
     }
 

@@ -1,6 +1,6 @@
-//! The values that a reader of committed records may find in the compacted topic: none of a transaction that is open or
-//! aborted, and every committed one unless its key has a later one. A tombstone may go too, but only with all earlier
-//! values of its key.
+//! Checks the compacted topic, called `ledger`. A reader of committed records must find no value of
+//! an open or aborted transaction, and every committed value unless its key has a later one. A
+//! tombstone may be removed too, but only together with all earlier values of its key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -42,7 +42,7 @@ impl Ledger {
             let latest = self.latest.entry(entry.key).or_default();
             *latest = offset.max(*latest);
             if self.entries.insert(offset, (entry, number)).is_some() {
-                self.event_log.find(format!("the ledger has acknowledged offset {offset} twice"));
+                self.event_log.report(format!("the ledger has acknowledged offset {offset} twice"));
             }
         }
         number
@@ -54,18 +54,22 @@ impl Ledger {
     }
 
     /// Checks a record that `reader` has received. From now on its whole transaction counts as committed.
-    pub(super) fn see(&mut self, reader: &str, offset: Offset, value: &str) {
+    pub(super) fn check_record(&mut self, reader: &str, offset: Offset, value: &str) {
         match self.entries.get(&offset) {
             Some((entry, number)) if entry.value == value => self.committed[*number] = true,
-            _ => self.event_log.find(format!(
+            _ => self.event_log.report(format!(
                 "{reader} finds {value:?} at {offset} of the ledger, which nobody has committed"
             )),
         }
     }
 
-    /// Checks the records that `reader` has found in the offsets `range`.
+    /// Checks the records that `reader` has found in the offsets `range`: each must be committed,
+    /// and a committed record may be missing only if it is a tombstone or may have been replaced.
     pub(super) fn check(&mut self, reader: &str, range: Range<Offset>, found: &[(Offset, String)]) {
-        found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
+        for (offset, value) in found {
+            self.check_record(reader, *offset, value);
+        }
+
         let is_replaced =
             |entry: &&Entry| self.latest[&entry.key] > entry.offset || entry.value.is_empty();
         if let Some(entry) = self.absent(range, found).find(|entry| !is_replaced(entry)) {
@@ -73,10 +77,13 @@ impl Ledger {
         }
     }
 
-    /// Like `check`, for a whole log that ends at `end`. The log also shows which of the later values are really
-    /// committed.
+    /// Like `check`, for a whole log that ends at `end`. This is stricter, because the log shows
+    /// which of the later values are really there to replace a missing record.
     pub(super) fn check_whole(&mut self, reader: &str, end: Offset, found: &[(Offset, String)]) {
-        found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
+        for (offset, value) in found {
+            self.check_record(reader, *offset, value);
+        }
+
         let last = self.last_of_each_key(found);
         let is_deleted = |entry: &Entry| {
             let mut later = self.entries.range(entry.offset..).map(|(_, (later, _))| later);
@@ -130,7 +137,7 @@ impl Ledger {
     }
 
     fn report_loss(&self, reader: &str, Entry { offset, key, value }: &Entry) {
-        self.event_log.find(format!(
+        self.event_log.report(format!(
             "{reader} lacks {value:?} at {offset} of the ledger, the last value of key {key}"
         ));
     }

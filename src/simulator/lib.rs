@@ -1,15 +1,17 @@
-//! Whole clusters in one thread, from a seed: the real actors and logs, on simulated disks, clocks and a simulated
-//! network. Clients work while faults happen, and invariants are checked all along.
+//! Simulates whole clusters in one thread, from a seed: the real actors and logs, on simulated
+//! disks, clocks and a simulated network. Clients work while faults happen, and invariants are
+//! checked all along. A violated invariant is called a *finding*.
 //!
 //! # One run
 //!
-//! 1. [`run`] makes a thread in which time, randomness and blocking work follow from the seed. So does the kind of the
-//!    cluster: whether its voters are fixed, its batches synced, and eligible leader replicas known. And so does the
-//!    `course`: the steps, and whether there are a share group, two log directories, a compacted topic, tiered
-//!    storage, and the tasks of an `operator`.
-//! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
-//!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most. `absences` has
-//!    the faults that take long.
+//! 1. [`run`] makes a thread in which time, randomness and blocking work follow from the seed. The
+//!    seed also decides the kind of cluster: whether its voters are fixed, its batches are synced,
+//!    and it has eligible leader replicas. And it decides the scenario (`course`): the steps, and
+//!    whether there are a share group, two log directories, a compacted topic, tiered storage, and
+//!    the tasks of an `operator`.
+//! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and
+//!    repairs them, and `aimed`, `directories` and `compaction` wait for the moments at which a
+//!    fault hurts most. `absences` has the faults that take long.
 //! 3. After each step, `replicas` and `metadata` inspect the nodes, and `tiering` the object store. `known`, `ledger`
 //!    and `deliveries` record what clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.

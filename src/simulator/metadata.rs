@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::event_log::EventLog;
-use crate::home::Home;
+use crate::home::Machine;
 use vltava_metadata::Image;
 use vltava_node::embedded::Node;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
@@ -45,8 +45,8 @@ impl Metadata {
     }
 
     /// The leader of a partition in the newest metadata that any node has had.
-    pub(super) fn leader(&self, place: &TopicPartition) -> Option<NodeId> {
-        self.newest()?.topics.partition(&place.topic, place.partition)?.leader()
+    pub(super) fn leader(&self, tp: &TopicPartition) -> Option<NodeId> {
+        self.newest()?.topics.partition(&tp.topic, tp.partition)?.leader()
     }
 
     /// The newest metadata that any node has had.
@@ -55,31 +55,23 @@ impl Metadata {
     }
 
     /// Checks the invariants on all nodes.
-    pub(super) fn check(&mut self, homes: &[Home]) {
-        for home in homes {
-            let Some(node) = &home.node else { continue };
-            self.check_epoch(home, node);
-            let leadership = node.quorum().leader_and_epoch();
-            if let Some(leader) = leadership.leader_id {
-                let known = *self.leaders.entry(leadership.epoch).or_insert(leader);
-                if known != leader {
-                    self.event_log.find(format!(
-                        "epoch {} of the quorum has leaders {known} and {leader}",
-                        leadership.epoch
-                    ));
-                }
-            }
+    pub(super) fn check(&mut self, machines: &[Machine]) {
+        for machine in machines {
+            let Some(node) = &machine.node else { continue };
+            self.check_epoch(machine, node);
+            self.check_sole_leader(node);
+
             let offset = node.image().provenance.offset;
-            let known = self.published.insert(node.incarnation_id(), offset).unwrap_or(-1);
-            if offset < known {
-                self.event_log.find(format!(
-                    "the metadata of node {} went back from {known} to {offset}",
-                    home.id
+            let previous = self.published.insert(node.incarnation_id(), offset).unwrap_or(-1);
+            if offset < previous {
+                self.event_log.report(format!(
+                    "the metadata of node {} went back from {previous} to {offset}",
+                    machine.id
                 ));
             }
-            if offset > known {
-                self.check_partitions(home.id, &node.image());
-                self.compare(home.id, node.image());
+            if offset > previous {
+                self.check_partitions(machine.id, &node.image());
+                self.compare(machine.id, node.image());
             }
             if offset > self.newest {
                 self.newest = offset;
@@ -88,32 +80,46 @@ impl Metadata {
         }
     }
 
-    /// Compares a node's metadata with the first image that any node published at the same offset. One of them may have
-    /// been built from a snapshot, and the other from the log.
-    fn compare(&mut self, node: NodeId, image: Arc<Image>) {
-        let offset = image.provenance.offset;
-        let known = self.images.entry(offset).or_insert_with(|| Arc::clone(&image));
-        if Arc::ptr_eq(known, &image) {
-            return;
-        }
-        let records = |image: &Image| image.to_records(image.features.metadata_version());
-        let known = records(known);
-        let found = records(&image);
-        if known != found {
-            let at = known.iter().zip(&found).take_while(|(one, other)| one == other).count();
-            self.event_log.find(format!(
-                "the metadata of node {node} at {offset} have {:?}, and were {:?}",
-                found.get(at),
-                known.get(at)
+    /// Checks that the quorum's leader, as `node` knows it, is the only leader of its epoch.
+    fn check_sole_leader(&mut self, node: &Node) {
+        let leadership = node.quorum().leader_and_epoch();
+        let Some(leader) = leadership.leader_id else { return };
+        let first_seen = *self.leaders.entry(leadership.epoch).or_insert(leader);
+        if first_seen != leader {
+            self.event_log.report(format!(
+                "epoch {} of the quorum has leaders {first_seen} and {leader}",
+                leadership.epoch
             ));
         }
     }
 
-    /// Notes who leads, and which replicas are in sync.
+    /// Compares a node's metadata with the first image that any node published at the same offset. One of them may have
+    /// been built from a snapshot, and the other from the log.
+    fn compare(&mut self, node: NodeId, image: Arc<Image>) {
+        let offset = image.provenance.offset;
+        let first_image = self.images.entry(offset).or_insert_with(|| Arc::clone(&image));
+        if Arc::ptr_eq(first_image, &image) {
+            return;
+        }
+
+        let records = |image: &Image| image.to_records(image.features.metadata_version());
+        let expected = records(first_image);
+        let actual = records(&image);
+        if expected != actual {
+            let index = expected.iter().zip(&actual).take_while(|(a, b)| a == b).count();
+            self.event_log.report(format!(
+                "the metadata of node {node} at {offset} have {:?}, and were {:?}",
+                actual.get(index),
+                expected.get(index)
+            ));
+        }
+    }
+
+    /// Writes a note for each partition whose leader, in-sync set or replicas have changed.
     fn note_changes(&mut self, image: &Image) {
         for topic in image.topics.iter() {
             for (id, partition) in topic.partitions.iter() {
-                let place = TopicIdPartition { topic_id: topic.id, partition: id };
+                let key = TopicIdPartition { topic_id: topic.id, partition: id };
                 let state = format!(
                     "{}-{id}: leader {} in epoch {}, in sync {:?}, eligible {:?}, of {:?}",
                     topic.name,
@@ -123,42 +129,45 @@ impl Metadata {
                     partition.elr,
                     partition.replicas
                 );
-                if self.partitions.get(&place) != Some(&state) {
+                if self.partitions.get(&key) != Some(&state) {
                     self.event_log.note(format!("  {state}"));
-                    self.partitions.insert(place, state);
+                    self.partitions.insert(key, state);
                 }
             }
         }
     }
 
     /// Checks that no node forgets its quorum epoch, and so could vote twice. Skips nodes with a failing disk.
-    fn check_epoch(&mut self, home: &Home, node: &Node) {
-        if node.quorum().view().is_none() || home.has_bad_disk {
+    fn check_epoch(&mut self, machine: &Machine, node: &Node) {
+        if node.quorum().view().is_none() || machine.has_bad_disk {
             return;
         }
         let epoch = node.quorum().leader_and_epoch().epoch;
-        let known = self.epochs.insert(home.id, epoch).unwrap_or(epoch);
-        if epoch < known {
-            self.event_log.find(format!(
-                "node {} is in epoch {epoch} of the quorum, and was in {known}",
-                home.id
+        let previous = self.epochs.insert(machine.id, epoch).unwrap_or(epoch);
+        if epoch < previous {
+            self.event_log.report(format!(
+                "node {} is in epoch {epoch} of the quorum, and was in {previous}",
+                machine.id
             ));
         }
     }
 
+    /// Checks that no fenced broker leads a partition, or shares an in-sync set, in the image of
+    /// `node`.
     fn check_partitions(&self, node: NodeId, image: &Image) {
         for topic in image.topics.iter() {
             for (id, partition) in topic.partitions.iter() {
                 if partition.leader().is_some_and(|leader| !image.cluster.is_alive(leader)) {
-                    self.event_log.find(format!(
+                    self.event_log.report(format!(
                         "{}-{id} is led by {}, which is fenced, in the metadata of node {node}",
                         topic.name, partition.leader
                     ));
                 }
+
                 // The last replica stays in the in-sync set even if it is fenced: it has the data.
-                let is_idle = |member: &NodeId| !image.cluster.is_alive(*member);
-                if partition.isr.len() > 1 && partition.isr.iter().any(is_idle) {
-                    self.event_log.find(format!(
+                let is_fenced = |member: &NodeId| !image.cluster.is_alive(*member);
+                if partition.isr.len() > 1 && partition.isr.iter().any(is_fenced) {
+                    self.event_log.report(format!(
                         "{}-{id} has {:?} in sync, and one of them is fenced, in the metadata of node {node}",
                         topic.name, partition.isr
                     ));

@@ -20,7 +20,7 @@ fn history(seed: u64) -> Vec<String> {
         let mut course = Course::draw(seed, steps);
         course.features.groups = true;
         course.features.undo = seed.is_multiple_of(2);
-        World::new(seed, course.features, event_log.clone()).live(course.steps).await;
+        World::new(seed, course.features, event_log.clone()).run_to_end(course.steps).await;
         event_log.note(format!("the next number is {:?}", random::seeded(Random::next_u64)));
         event_log.note(event_log.counts());
         sender.send(event_log.read().1).unwrap();

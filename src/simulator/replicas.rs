@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::counts::Event;
 use crate::event_log::EventLog;
-use crate::home::Home;
+use crate::home::Machine;
 use vltava_log::reference::Reference;
 use vltava_log::view::PartitionView;
 use vltava_metadata::Image;
@@ -26,7 +26,7 @@ pub(super) struct Replicas {
     /// How far each log was compared, by incarnation of its node.
     compared: BTreeMap<(Uuid, TopicIdPartition), Offset>,
     /// The log directory of each replica, by incarnation of its node.
-    places: BTreeMap<(Uuid, TopicIdPartition), usize>,
+    log_dirs: BTreeMap<(Uuid, TopicIdPartition), usize>,
     leaders: BTreeMap<(TopicIdPartition, LeaderEpoch), NodeId>,
     /// The offset of the newest metadata that any node has published.
     newest: Offset,
@@ -42,7 +42,7 @@ impl Replicas {
             event_log,
             committed: BTreeMap::new(),
             compared: BTreeMap::new(),
-            places: BTreeMap::new(),
+            log_dirs: BTreeMap::new(),
             leaders: BTreeMap::new(),
             newest: -1,
             is_over: false,
@@ -50,7 +50,8 @@ impl Replicas {
         }
     }
 
-    /// Forgets the records of a topic that is about to lose some, and compares none until the next call.
+    /// Forgets the records of a topic that is about to lose some, and stops comparing them. `None`
+    /// ends that.
     pub(super) fn ignore(&mut self, topic: Option<Uuid>) {
         self.ignored = topic;
         self.committed.retain(|id, _| Some(id.topic_id) != topic);
@@ -65,10 +66,10 @@ impl Replicas {
 
     /// Compares all logs once more from their beginnings, after the end of all faults: earlier records may have been
     /// truncated and rewritten, and no committed record may be missing in the middle any more.
-    pub(super) fn check_again(&mut self, homes: &[Home]) {
+    pub(super) fn check_again(&mut self, machines: &[Machine]) {
         self.is_over = true;
         self.compared.clear();
-        self.check(homes);
+        self.check(machines);
     }
 
     /// The committed batches of a partition that begin at these offsets.
@@ -77,46 +78,66 @@ impl Replicas {
         id: &TopicIdPartition,
         offsets: Range<Offset>,
     ) -> Vec<(Offset, Committed)> {
-        let batches = self.committed.get(id).into_iter().flat_map(|all| all.range(offsets.clone()));
+        let batches =
+            self.committed.get(id).into_iter().flat_map(|batches| batches.range(offsets.clone()));
         batches.map(|(offset, batch)| (*offset, *batch)).collect()
     }
 
     /// Checks the invariants on all nodes.
-    pub(super) fn check(&mut self, homes: &[Home]) {
-        for home in homes {
-            let Some(node) = &home.node else { continue };
-            let incarnation = (home.id, node.incarnation_id());
+    pub(super) fn check(&mut self, machines: &[Machine]) {
+        for machine in machines {
+            let Some(node) = &machine.node else { continue };
+            let incarnation = node.incarnation_id();
             for replica in node.replicas().all() {
                 let Some(view) = replica.open_view() else { continue };
                 let is_compacted = replica.settings().log.compact;
-                self.compare(incarnation, replica.id, &view, view.high_watermark(), is_compacted);
-                let place = replica.log_dir();
-                if self
-                    .places
-                    .insert((incarnation.1, replica.id), place)
-                    .is_some_and(|old| old != place)
-                {
+                self.compare(
+                    machine.id,
+                    incarnation,
+                    replica.id,
+                    &view,
+                    view.high_watermark(),
+                    is_compacted,
+                );
+
+                let log_dir = replica.log_dir();
+                let previous_dir = self.log_dirs.insert((incarnation, replica.id), log_dir);
+                if previous_dir.is_some_and(|previous| previous != log_dir) {
                     self.event_log.count(Event::Move, 1);
                 }
-                if view.leadership().0 {
-                    self.lead(home.id, replica.id, &view);
+
+                let (is_leader, _) = view.leadership();
+                if is_leader {
+                    self.check_sole_leader(machine.id, replica.id, &view);
                 }
             }
+
             if let Some(view) = node.quorum().view() {
                 let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
-                self.compare(incarnation, id, &view, node.quorum().high_watermark(), false);
+                self.compare(
+                    machine.id,
+                    incarnation,
+                    id,
+                    &view,
+                    node.quorum().high_watermark(),
+                    false,
+                );
             }
         }
-        let images = homes.iter().filter_map(|home| home.node.as_ref()).map(|node| node.image());
+
+        let images =
+            machines.iter().filter_map(|machine| machine.node.as_ref()).map(|node| node.image());
         if let Some(image) = images.max_by_key(|image| image.provenance.offset) {
-            self.check_candidates(homes, &image);
+            self.check_candidates(machines, &image);
         }
     }
 
-    /// Compares what is newly committed in one log with the other replicas.
+    /// Compares the batches that are newly committed in one log with those that any replica has
+    /// shown at the same offsets. The first replica to show a batch defines it.
     fn compare(
         &mut self,
-        (node, incarnation): (NodeId, Uuid),
+        node: NodeId,
+        incarnation: Uuid,
         id: TopicIdPartition,
         view: &PartitionView,
         high_watermark: Offset,
@@ -132,6 +153,7 @@ impl Replicas {
         let from = self.compared.entry((incarnation, id)).or_default();
         *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();
+
         while *from < high_watermark {
             let read = view.read(*from, READ_BYTES, true, high_watermark);
             // Read errors are skipped: they are faults that the simulation has injected.
@@ -140,26 +162,28 @@ impl Replicas {
             for batch in split(&bytes) {
                 let Ok(batch) = batch else {
                     self.event_log
-                        .find(format!("node {node} has damaged batches in {name} at {from}"));
+                        .report(format!("node {node} has damaged batches in {name} at {from}"));
                     return;
                 };
                 let header = batch.header();
+                // After all faults, no committed batch may be missing before this one.
                 let next = header.base_offset.max(*from);
                 if self.is_over
                     && !is_compacted
                     && let Some((offset, _)) = committed.range(*from..next).next()
                 {
-                    self.event_log.find(format!("node {node} lacks {name}@{offset}"));
+                    self.event_log.report(format!("node {node} lacks {name}@{offset}"));
                 }
+
                 let last = header.last_offset();
                 let epoch = header.partition_leader_epoch;
                 // For a diskless reference, uses the real batch's checksum: remote and repaired segments have that.
                 let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
-                let found = (last, epoch, if is_compacted { 0 } else { crc });
-                let known = committed.entry(header.base_offset).or_insert(found);
-                if *known != found {
-                    self.event_log.find(format!(
-                        "node {node} has {found:?} in {name}@{}, and {known:?} was committed",
+                let actual = (last, epoch, if is_compacted { 0 } else { crc });
+                let expected = committed.entry(header.base_offset).or_insert(actual);
+                if *expected != actual {
+                    self.event_log.report(format!(
+                        "node {node} has {actual:?} in {name}@{}, and {expected:?} was committed",
                         header.base_offset
                     ));
                 }
@@ -172,45 +196,48 @@ impl Replicas {
     }
 
     /// Records that a node leads a partition, and checks that the epoch has no other leader.
-    fn lead(&mut self, node: NodeId, id: TopicIdPartition, view: &PartitionView) {
-        let (name, (_, epoch)) = (view.topic_partition(), view.leadership());
-        let known = *self.leaders.entry((id, epoch)).or_insert(node);
-        if known != node {
-            self.event_log.find(format!("{name} has leaders {known} and {node} in epoch {epoch}"));
+    fn check_sole_leader(&mut self, node: NodeId, id: TopicIdPartition, view: &PartitionView) {
+        let name = view.topic_partition();
+        let (_, epoch) = view.leadership();
+        let first_seen = *self.leaders.entry((id, epoch)).or_insert(node);
+        if first_seen != node {
+            self.event_log
+                .report(format!("{name} has leaders {first_seen} and {node} in epoch {epoch}"));
         }
     }
 
     /// Each replica that is in sync by the newest metadata may be elected, so it must have all committed records.
-    fn check_candidates(&mut self, homes: &[Home], image: &Image) {
+    fn check_candidates(&mut self, machines: &[Machine], image: &Image) {
         if image.provenance.offset < self.newest {
             // The running nodes' metadata is outdated: only nodes that are down know the current in-sync sets.
             return;
         }
         self.newest = image.provenance.offset;
+
         // A failing disk may lose records, and the controller learns of it a little later.
-        for home in homes.iter().filter(|home| self.is_over || !home.has_bad_disk) {
-            let Some(node) = &home.node else { continue };
+        for machine in machines.iter().filter(|machine| self.is_over || !machine.has_bad_disk) {
+            let Some(node) = &machine.node else { continue };
             // Skips a restarted broker until the controller knows it: only its earlier incarnation was in sync.
-            let broker = image.cluster.broker(home.id);
+            let broker = image.cluster.broker(machine.id);
             if broker.is_none_or(|broker| broker.incarnation_id != node.incarnation_id()) {
                 continue;
             }
+
             for replica in node.replicas().all() {
                 let id = replica.id;
                 let partition = image.topics.partition_by_id(id.topic_id, id.partition);
-                if partition.is_none_or(|partition| !partition.is_in_sync(home.id)) {
+                if partition.is_none_or(|partition| !partition.is_in_sync(machine.id)) {
                     continue;
                 }
                 let committed = self.committed.get(&id).and_then(BTreeMap::last_key_value);
-                let (Some((_, (last, ..))), Some(view)) = (committed, replica.open_view()) else {
-                    continue;
-                };
+                let Some((_, (last, ..))) = committed else { continue };
+                let Some(view) = replica.open_view() else { continue };
                 let end = view.log_end_offset();
                 if end <= *last {
-                    self.event_log.find(format!(
+                    self.event_log.report(format!(
                         "{}: node {}, in sync, ends at {end}, and offset {last} was committed",
                         view.topic_partition(),
-                        home.id
+                        machine.id
                     ));
                 }
             }

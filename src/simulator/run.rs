@@ -80,7 +80,7 @@ pub fn run_tables(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Disaster::new(plan.seed, plan.has_groups(), event_log).live().await;
+        Disaster::new(plan.seed, plan.has_groups(), event_log).run_to_end().await;
     })
 }
 
@@ -90,7 +90,7 @@ pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Regions::new(plan.seed, plan.steps, None, event_log).live().await;
+        Regions::new(plan.seed, plan.steps, None, event_log).run_to_end().await;
     })
 }
 
@@ -101,7 +101,7 @@ pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
 pub fn run_switches(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
         Box::pin(
-            Regions::new(plan.seed, 0, Some(Story::SWITCHES), event_log).live_through_switches(),
+            Regions::new(plan.seed, 0, Some(Story::SWITCHES), event_log).run_planned_switches(),
         )
         .await;
     })
@@ -113,7 +113,7 @@ pub fn run_switches(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_hub(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Box::pin(Regions::new(plan.seed, plan.steps, Some(Story::HUB), event_log).live_as_hub())
+        Box::pin(Regions::new(plan.seed, plan.steps, Some(Story::HUB), event_log).run_as_hub())
             .await;
     })
 }
@@ -141,34 +141,35 @@ fn follow_with_groups(plan: Plan, mut course: Course) -> Result<Counts, Finding>
 pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     let Course { features, steps } = course;
     watch(plan, async move |event_log: EventLog| {
-        World::new(plan.seed, features, event_log).live(steps).await
+        World::new(plan.seed, features, event_log).run_to_end(steps).await
     })
 }
 
-/// Runs `incarnation` in a thread of its own, and waits for its end.
+/// Runs `scenario` in a thread of its own, and waits for its end. A run in which simulated time
+/// stands still is reported as a finding, and its thread is abandoned.
 pub(super) fn watch(
     plan: Plan,
-    incarnation: impl AsyncFnOnce(EventLog) + Send + 'static,
+    scenario: impl AsyncFnOnce(EventLog) + Send + 'static,
 ) -> Result<Counts, Finding> {
     let event_log = EventLog::new(plan.is_loud);
-    let (told, end) = channel();
-    let simulated = {
-        let event_log = event_log.clone();
-        move || {
-            simulate(plan, incarnation, event_log);
+    let (done_sender, done) = channel();
+    let thread_log = event_log.clone();
+    let thread = thread::Builder::new()
+        .name(format!("seed {}", plan.seed))
+        .spawn(move || {
+            simulate(plan, scenario, thread_log);
             // The receiver is gone after a timeout.
-            let _ = told.send(());
-        }
-    };
-    let thread = thread::Builder::new().name(format!("seed {}", plan.seed)).spawn(simulated);
-    let thread = thread.expect("the system has room for a thread");
+            let _ = done_sender.send(());
+        })
+        .expect("the system has room for a thread");
+
     loop {
-        let looks = event_log.looks();
-        match end.recv_timeout(STANDSTILL_MAX) {
+        let checks_before = event_log.checks();
+        match done.recv_timeout(STANDSTILL_MAX) {
             // Simulated time still advances, so the host is merely slow: keep waiting.
-            Err(RecvTimeoutError::Timeout) if event_log.looks() > looks => {}
+            Err(RecvTimeoutError::Timeout) if event_log.checks() > checks_before => {}
             Err(RecvTimeoutError::Timeout) => {
-                event_log.find("simulated time stands still: the cluster is in an endless loop");
+                event_log.report("simulated time stands still: the cluster is in an endless loop");
                 break;
             }
             // A panic of the thread is already in the event log.
@@ -178,6 +179,7 @@ pub(super) fn watch(
             }
         }
     }
+
     let (findings, steps) = event_log.read();
     if findings.is_empty() {
         Ok(event_log.counts())
@@ -186,7 +188,8 @@ pub(super) fn watch(
     }
 }
 
-fn simulate(plan: Plan, incarnation: impl AsyncFnOnce(EventLog), event_log: EventLog) {
+/// Runs `scenario` on this thread, with seeded randomness and a paused clock.
+fn simulate(plan: Plan, scenario: impl AsyncFnOnce(EventLog), event_log: EventLog) {
     random::seed_thread(plan.seed);
     faults::plant_here(plan.planted);
     let runtime = || {
@@ -197,6 +200,6 @@ fn simulate(plan: Plan, incarnation: impl AsyncFnOnce(EventLog), event_log: Even
     };
     actix_rt::System::with_tokio_rt(runtime).block_on(async move {
         event_log.begin();
-        incarnation(event_log).await;
+        scenario(event_log).await;
     });
 }

@@ -27,43 +27,51 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
 ];
 
 impl World {
-    /// Compares a partition's rows with the records that a consumer has `found` after all faults.
+    /// Waits until the table's rows for a partition match the records that a consumer has `found`
+    /// after all faults, and reports a finding if they never do.
     pub(super) async fn check_table(
         &mut self,
         client: &mut Client,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         found: &BTreeMap<Offset, String>,
     ) {
-        let mut flaw = String::new();
+        let mut last_error = String::new();
         for _ in 0..ATTEMPTS {
             // Further rows are right only if the writer says that it may have missed a tombstone.
-            let all = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
-            let is_stale = all.iter().flat_map(|it| &it.writer).any(|it| it.stale.is_some());
-            match self
-                .rows(place)
-                .await
-                .and_then(|rows| self.compare_rows(place, &rows, found, is_stale))
-            {
+            let tables = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
+            let is_stale =
+                tables.iter().flat_map(|table| &table.writer).any(|writer| writer.stale.is_some());
+            let rows = self.rows(tp).await;
+            match rows.and_then(|rows| self.compare_rows(tp, &rows, found, is_stale)) {
                 Ok(()) => return self.event_log.count(Event::TableRow, found.len()),
-                Err(why) => flaw = why,
+                Err(why) => last_error = why,
             }
-            if self.event_log.counts().of(Event::OldCluster) > 0 {
+
+            if self.event_log.counts().get(Event::OldCluster) > 0 {
                 self.take_tables_back(client).await;
             }
-            self.pass(PAUSE).await;
+            self.run_for(PAUSE).await;
         }
-        let all = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
-        let problems = Vec::from_iter(all.into_iter().flat_map(|it| it.problems).map(|it| it.text));
+
+        let tables = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
+        let problems: Vec<_> = tables
+            .into_iter()
+            .flat_map(|table| table.problems)
+            .map(|problem| problem.text)
+            .collect();
         self.event_log
-            .find(format!("the table of {place}: {flaw}. The writers report {problems:?}"));
+            .report(format!("the table of {tp}: {last_error}. The writers report {problems:?}"));
     }
 
-    /// A copy of the disks that knows a table's last commit goes on with it, and the cluster's own writer then stops.
-    /// This is the manual's remedy, `vltava tables --register`.
+    /// Registers the latest metadata file of each table whose writer has stopped, as the manual's
+    /// remedy `vltava tables --register` does. A writer stops when a cluster that ran from a copy
+    /// of the disks has committed to its table.
     async fn take_tables_back(&self, client: &mut Client) {
         for table in vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default() {
-            let named =
-                table.problems.iter().find_map(|it| it.text.split_once("metadata file is "));
+            let named = table
+                .problems
+                .iter()
+                .find_map(|problem| problem.text.split_once("metadata file is "));
             let (Some(before), Some((_, file))) = (&table.entry, named) else { continue };
             let present = before.metadata.as_deref().unwrap_or_default();
             // Both have the same version if the cluster has stopped between a commit and its hint.
@@ -76,24 +84,32 @@ impl World {
         }
     }
 
-    async fn rows(&self, place: &TopicPartition) -> Result<Vec<(Offset, String)>, String> {
-        let image =
-            self.homes.iter().find_map(|home| home.node.as_ref()).ok_or("no node runs")?.image();
-        let entry = image.topics.id(&place.topic).and_then(|id| tables::of_topic(&image, id));
+    /// The offset and value of each row that the partition has in its topic's table.
+    async fn rows(&self, tp: &TopicPartition) -> Result<Vec<(Offset, String)>, String> {
+        let image = self
+            .machines
+            .iter()
+            .find_map(|machine| machine.node.as_ref())
+            .ok_or("no node runs")?
+            .image();
+        let entry = image.topics.id(&tp.topic).and_then(|id| tables::of_topic(&image, id));
         let lake = Lake { store: self.bucket.store.store(), url: LOCATION.to_owned() };
-        let all = read_table(&lake, &entry.ok_or("it has no entry")?.1).await;
-        let own =
-            all.map_err(|it| it.to_string())?.into_iter().filter(|row| row.0 == place.partition);
-        Ok(own
+        let (_, entry) = entry.ok_or("it has no entry")?;
+        let rows = read_table(&lake, &entry).await.map_err(|error| error.to_string())?;
+        Ok(rows
+            .into_iter()
+            .filter(|(partition, ..)| *partition == tp.partition)
             .map(|(_, offset, value)| {
                 (offset, String::from_utf8_lossy(&value.unwrap_or_default()).into_owned())
             })
             .collect())
     }
 
+    /// Checks a table's `rows` against the records `found` in its partition. A table of last values
+    /// may have further rows if its writer `is_stale`.
     fn compare_rows(
         &self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         rows: &[(Offset, String)],
         found: &BTreeMap<Offset, String>,
         is_stale: bool,
@@ -102,8 +118,13 @@ impl World {
             return Err(format!("it has the offset {} twice", pair[0].0));
         }
         let rows = BTreeMap::from_iter(rows.iter().cloned());
-        let nodes = || self.homes.iter().filter_map(|home| home.node.as_ref());
-        if nodes().any(|it| tables::mode(&it.image(), &place.topic) == Some(tables::Mode::Last)) {
+
+        let has_last_values = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.node.as_ref())
+            .any(|node| tables::mode(&node.image(), &tp.topic) == Some(tables::Mode::Last));
+        if has_last_values {
             let last = self.shared.ledger.borrow().last_values(&Vec::from_iter(found.clone()));
             let last = BTreeMap::from_iter(
                 last.into_iter().map(|offset| (offset, found[&offset].clone())),
@@ -115,13 +136,15 @@ impl World {
                 Err(format!("it has {rows:?}, and the last values are {last:?}"))
             };
         }
+
         // A table also has the records that were deleted or compacted after it got them.
-        let is_compacted = place.topic == LEDGER;
-        let mut kept =
-            rows.range(self.shared.known.borrow().deleted(place)..).filter(|_| !is_compacted);
-        if let Some((offset, value)) = kept.find(|(offset, value)| found.get(offset) != Some(value))
-        {
-            return Err(format!("it has {value} at {offset}, and the topic does not"));
+        if tp.topic != LEDGER {
+            let first_kept = self.shared.known.borrow().deleted(tp);
+            let wrong =
+                rows.range(first_kept..).find(|(offset, value)| found.get(offset) != Some(value));
+            if let Some((offset, value)) = wrong {
+                return Err(format!("it has {value} at {offset}, and the topic does not"));
+            }
         }
         let missing = found.keys().find(|offset| !rows.contains_key(offset));
         missing.map_or(Ok(()), |offset| Err(format!("it lacks the offset {offset}")))

@@ -6,7 +6,7 @@ use crate::counts::{Counts, Event};
 use crate::course::{Course, Features, Step};
 use crate::deliveries::{Deliveries, LIMIT};
 use crate::event_log::EventLog;
-use crate::known::Known;
+use crate::known::KnownRecords;
 use crate::ledger::{Entry, Ledger};
 use crate::remembered_tests::search;
 use crate::run::follow;
@@ -32,13 +32,13 @@ pub(super) fn text(finding: &Finding) -> String {
 
 #[test]
 fn known_records_must_be_there_in_order() {
-    let place = TopicPartition::new("apples", 0);
+    let tp = TopicPartition::new("apples", 0);
     let is_wrong = |found: &[(Offset, &str)]| {
         let event_log = EventLog::new(false);
-        let mut known = Known::new(event_log.clone());
-        known.learn(&place, 1, "producer-1/1", "acknowledged");
+        let mut known = KnownRecords::new(event_log.clone());
+        known.learn(&tp, 1, "producer-1/1", "acknowledged");
         let found = found.iter().map(|(offset, value)| (*offset, (*value).to_owned()));
-        known.compare(&place, &found.collect::<BTreeMap<Offset, String>>());
+        known.compare(&tp, &found.collect::<BTreeMap<Offset, String>>());
         event_log.has_findings()
     };
     assert!(!is_wrong(&[(0, "producer-1/0"), (1, "producer-1/1"), (2, "producer-2/0")]));
@@ -49,17 +49,17 @@ fn known_records_must_be_there_in_order() {
 
 #[test]
 fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
-    let place = TopicPartition::new("pears", 0);
+    let tp = TopicPartition::new("pears", 0);
     let is_wrong = |offsets: &[Offset]| {
         let event_log = EventLog::new(false);
-        let mut known = Known::new(event_log.clone());
-        (0..5).for_each(|at| known.learn(&place, at, &format!("producer-2/{at}"), "acknowledged"));
-        known.delete(&place, 1);
-        known.excuse(&place, 2..4);
-        assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&place, at)), [1, 1, 4, 4, 4]);
+        let mut known = KnownRecords::new(event_log.clone());
+        (0..5).for_each(|at| known.learn(&tp, at, &format!("producer-2/{at}"), "acknowledged"));
+        known.delete(&tp, 1);
+        known.excuse(&tp, 2..4);
+        assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&tp, at)), [1, 1, 4, 4, 4]);
         let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}"))).collect();
-        known.compare(&place, &found);
-        known.check_gaps(&place, &found);
+        known.compare(&tp, &found);
+        known.check_gaps(&tp, &found);
         event_log.has_findings()
     };
     assert!(!is_wrong(&[1, 4]));
@@ -69,13 +69,13 @@ fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
 
 #[test]
 fn records_of_an_open_transaction_must_not_be_read() {
-    let place = TopicPartition::new("output", 0);
+    let tp = TopicPartition::new("output", 0);
     let event_log = EventLog::new(false);
-    let mut known = Known::new(event_log.clone());
+    let mut known = KnownRecords::new(event_log.clone());
     known.decide("feeder/0");
-    known.learn_committed(&place, 0, "feeder/0", "consumed");
+    known.learn_committed(&tp, 0, "feeder/0", "consumed");
     assert!(!event_log.has_findings());
-    known.learn_committed(&place, 1, "feeder/1", "consumed");
+    known.learn_committed(&tp, 1, "feeder/1", "consumed");
     assert!(event_log.has_findings());
 }
 
@@ -107,14 +107,14 @@ fn the_ledger_has_the_last_committed_values_and_no_others() {
 #[tokio::test(start_paused = true)]
 async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
     for (node, leader, is_wrong) in [(1, 1, true), (1, 2, true), (2, 2, true), (2, 1, false)] {
-        let place = TopicPartition::new("input", 0);
+        let tp = TopicPartition::new("input", 0);
         let event_log = EventLog::new(false);
         let mut deliveries = Deliveries::new(event_log.clone());
-        let first = deliveries.begin(&place, 1);
+        let first = deliveries.begin(&tp, 1);
         deliveries.deliver(&first, 0, 1);
         deliveries.confirm(&first, 0);
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-        let second = deliveries.begin(&place, node);
+        let second = deliveries.begin(&tp, node);
         deliveries.deliver(&second, 0, 1);
         deliveries.check(|_| Some(leader));
         assert_eq!(event_log.has_findings(), is_wrong, "from {node}, while {leader} leads");
@@ -123,19 +123,19 @@ async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
 
 #[test]
 fn only_unanswered_fetches_in_its_time_excuse_a_record_that_nobody_got() {
-    let place = TopicPartition::new("input", 0);
+    let tp = TopicPartition::new("input", 0);
     let mut deliveries = Deliveries::new(EventLog::new(false));
     let miss_many = |deliveries: &mut Deliveries| {
-        let fetch = deliveries.begin(&place, 1);
+        let fetch = deliveries.begin(&tp, 1);
         (0..LIMIT).for_each(|_| deliveries.miss(&fetch));
     };
     miss_many(&mut deliveries);
-    let fetch = deliveries.begin(&place, 1);
+    let fetch = deliveries.begin(&tp, 1);
     [(1, 1), (2, 1), (3, LIMIT)].iter().for_each(|(at, n)| deliveries.deliver(&fetch, *at, *n));
-    deliveries.finish(&place, 1);
-    deliveries.note_start(&place, 5);
+    deliveries.finish(&tp, 1);
+    deliveries.note_start(&tp, 5);
     miss_many(&mut deliveries);
-    let settled: Vec<_> = (0..6).filter(|offset| deliveries.is_settled(&place, *offset)).collect();
+    let settled: Vec<_> = (0..6).filter(|offset| deliveries.is_settled(&tp, *offset)).collect();
     assert_eq!(settled, [0, 1, 3, 5]);
 }
 
@@ -157,7 +157,7 @@ fn share_groups_moves_and_compaction_survive_their_faults() {
     let mut turns = 0..60;
     let steps = Box::new(move |counts: &Counts| {
         turns.next()?;
-        aims.iter().find(|(_, event)| counts.of(*event) == 0).map(|(step, _)| *step)
+        aims.iter().find(|(_, event)| counts.get(*event) == 0).map(|(step, _)| *step)
     });
     let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
     let counts = follow(plan, Course { features, steps })
@@ -165,7 +165,7 @@ fn share_groups_moves_and_compaction_survive_their_faults() {
     let besides =
         [Event::Redelivery, Event::Move, Event::Abort, Event::CompactedRecord, Event::Audit];
     for event in aims.map(|(_, event)| event).into_iter().chain(besides) {
-        assert!(counts.of(event) > 0, "no {event:?}:\n{counts}");
+        assert!(counts.get(event) > 0, "no {event:?}:\n{counts}");
     }
 }
 
@@ -184,13 +184,13 @@ fn tiered_topics_survive_their_faults() {
     let mut steps = round.into_iter().cycle().take(20 * round.len()).enumerate();
     let steps = Box::new(move |counts: &Counts| {
         let (taken, step) = steps.next()?;
-        (taken < 2 * round.len() || counts.of(Event::LocalDeletion) < 10).then_some(step)
+        (taken < 2 * round.len() || counts.get(Event::LocalDeletion) < 10).then_some(step)
     });
     let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
     let counts = follow(plan, Course { features, steps })
         .unwrap_or_else(|finding| panic!("{}", text(&finding)));
-    assert!(counts.of(Event::Copy) > 0 && counts.of(Event::LocalDeletion) >= 10, "{counts}");
-    assert!(counts.of(Event::Reference) > 0, "{counts}");
+    assert!(counts.get(Event::Copy) > 0 && counts.get(Event::LocalDeletion) >= 10, "{counts}");
+    assert!(counts.get(Event::Reference) > 0, "{counts}");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn tables_survive_their_faults() {
     let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
     let counts = follow(plan, Course { features, steps: Box::new(move |_| steps.next()) })
         .unwrap_or_else(|finding| panic!("{}", text(&finding)));
-    assert!(counts.of(Event::TableRow) > 0, "{counts}");
+    assert!(counts.get(Event::TableRow) > 0, "{counts}");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn clusters_survive_their_faults() {
     for_seeds("", 2, |seed| {
         let plan = Plan { seed, steps: 40, is_loud: false, planted: None };
         let counts = run(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
-        assert_eq!(counts.of(Event::SettledGroup), 2);
+        assert_eq!(counts.get(Event::SettledGroup), 2);
     });
 }
 
@@ -229,7 +229,7 @@ fn a_single_node_loses_nothing_acknowledged() {
         counts.add(&more.unwrap_or_else(|finding| panic!("{}", text(&finding))));
     });
     for event in [Event::CrashInWrite, Event::PowerFailure, Event::Rebalance] {
-        assert!(counts.of(event) > 0 || number("SEED").is_some(), "no {event:?}");
+        assert!(counts.get(event) > 0 || number("SEED").is_some(), "no {event:?}");
     }
 }
 
@@ -240,7 +240,7 @@ fn mirrors_survive_their_faults() {
         let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None })
             .unwrap_or_else(|finding| panic!("{}", text(&finding)));
         for event in [Event::Failback, Event::MirroredWrite, Event::RefusedWrite] {
-            assert!(counts.of(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
+            assert!(counts.get(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
         }
     }
 }

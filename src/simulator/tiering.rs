@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::clients::topics;
 use crate::counts::Event;
 use crate::event_log::EventLog;
-use crate::home::{BEGINNING, Home, Site};
-use crate::known::Known;
+use crate::home::{BEGINNING, Machine, Site};
+use crate::known::KnownRecords;
 use crate::replicas::{Committed, Replicas};
 use crate::world::World;
 use vltava_log::reference::{ObjectId, Reference};
@@ -25,7 +25,7 @@ use vltava_protocol::wire::records::split;
 const COPYING_MAX: Duration = Duration::from_secs(180);
 /// The most bytes of diskless batch references that one check resolves against the object store.
 const READ_BYTES: usize = 16 << 20;
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node repeats a request to the store.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(3);
@@ -90,13 +90,24 @@ impl Bucket {
         })
     }
 
-    /// Checks the records that have left the disks since the last check; with `all`, all of them again.
-    pub(super) fn check(&mut self, homes: &[Home], replicas: &Replicas, known: &Known, all: bool) {
-        if all {
+    /// Checks that the records that have left the disks since the last check are in complete remote
+    /// segments, and that no log starts later than was asked for. With `is_final`, checks all
+    /// records again.
+    pub(super) fn check(
+        &mut self,
+        machines: &[Machine],
+        replicas: &Replicas,
+        known: &KnownRecords,
+        is_final: bool,
+    ) {
+        if is_final {
             self.forget();
         }
-        self.check_references(homes, known, all);
-        for (home, node) in homes.iter().filter_map(|home| Some((home, home.node.as_ref()?))) {
+        self.check_references(machines, known, is_final);
+
+        for (machine, node) in
+            machines.iter().filter_map(|machine| Some((machine, machine.node.as_ref()?)))
+        {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
                 let Some(view) = replica.open_view() else { continue };
                 let name = &replica.name;
@@ -104,23 +115,28 @@ impl Bucket {
                 let start = view.log_start_offset();
                 let local_start = view.local_start_offset();
                 if start > deleted {
-                    let id = home.id;
-                    self.event_log.find(format!(
+                    let id = machine.id;
+                    self.event_log.report(format!(
                         "{name} starts at {start} on node {id}, and {deleted} was asked for"
                     ));
                 }
+
                 let before = self.checked.insert((node.incarnation_id(), replica.id), local_start);
                 let from = before.unwrap_or(0).max(deleted);
                 if from >= local_start {
                     continue;
                 }
+
                 self.event_log.count(Event::LocalDeletion, usize::from(before.is_some()));
-                let copied = self.batches(&view, replica.id, from);
-                let gone = replicas.committed(&replica.id, from..local_start);
-                let mut lost = gone.into_iter().filter(|batch| !copied.contains(batch));
-                if let Some((offset, _)) = lost.find(|(at, _)| !known.is_excused(name, *at)) {
-                    let id = home.id;
-                    self.event_log.find(format!(
+                let uploaded = self.batches(&view, replica.id, from);
+                let lost = replicas
+                    .committed(&replica.id, from..local_start)
+                    .into_iter()
+                    .filter(|batch| !uploaded.contains(batch))
+                    .find(|(offset, _)| !known.is_excused(name, *offset));
+                if let Some((offset, _)) = lost {
+                    let id = machine.id;
+                    self.event_log.report(format!(
                         "{name}@{offset} is neither on node {id} nor in a whole copy"
                     ));
                 }
@@ -130,34 +146,37 @@ impl Bucket {
 
     /// Checks that each new committed diskless reference leads to its batch, unless the records are deleted, in the
     /// lost object, or in a complete remote segment.
-    fn check_references(&mut self, homes: &[Home], known: &Known, is_end: bool) {
-        for node in homes.iter().filter_map(|home| home.node.as_ref()) {
+    fn check_references(&mut self, machines: &[Machine], known: &KnownRecords, is_final: bool) {
+        for node in machines.iter().filter_map(|machine| machine.node.as_ref()) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {
                 let Some(view) = replica.open_view() else { continue };
-                let incarnation = (node.incarnation_id(), replica.id);
+                let key = (node.incarnation_id(), replica.id);
                 let name = &replica.name;
                 let from = self
                     .followed
-                    .get(&incarnation)
+                    .get(&key)
                     .copied()
                     .unwrap_or(0)
                     .max(view.local_start_offset())
                     .max(known.deleted(name));
+
                 // Read errors are skipped: they are faults that the simulation has injected.
                 let read = view.read(from, READ_BYTES, true, view.high_watermark()).ok();
                 let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
                 for batch in split(&bytes).flatten() {
                     let offset = batch.header().base_offset;
-                    self.followed.insert(incarnation, batch.header().next_offset());
+                    self.followed.insert(key, batch.header().next_offset());
                     let Ok(Some(reference)) = Reference::of(&batch) else { continue };
-                    self.event_log.count(Event::Reference, usize::from(is_end));
+                    self.event_log.count(Event::Reference, usize::from(is_final));
                     let is_copied = || {
-                        self.batches(&view, replica.id, offset).iter().any(|(at, _)| *at == offset)
+                        self.batches(&view, replica.id, offset)
+                            .iter()
+                            .any(|(base, _)| *base == offset)
                     };
                     if !self.has(&reference) && !known.is_excused(name, offset) && !is_copied() {
                         let path = reference.object.path();
                         self.event_log
-                            .find(format!("{name}@{offset} refers to {path}, which is missing"));
+                            .report(format!("{name}@{offset} refers to {path}, which is missing"));
                         return;
                     }
                 }
@@ -178,17 +197,18 @@ impl Bucket {
             .iter()
             .filter(|key| key.starts_with(&folder))
             .filter_map(|key| key.strip_suffix(".rsm-manifest"));
-        let mut found = Vec::new();
+
+        let mut batches = Vec::new();
         for bytes in stems.filter_map(|stem| self.store.object(&format!("{stem}.log"))) {
             for batch in split(&bytes).filter_map(Result::ok) {
                 let header = batch.header();
                 if header.last_offset() >= from && batch.check_crc().is_ok() {
                     let content = (header.last_offset(), header.partition_leader_epoch, header.crc);
-                    found.push((header.base_offset, content));
+                    batches.push((header.base_offset, content));
                 }
             }
         }
-        found
+        batches
     }
 }
 
@@ -205,53 +225,59 @@ impl World {
             Faults { forgetful_percent: 100, ..Faults::default() },
         ];
         let faults = *self.random.one(&kinds);
-        let only = self.random.below(2 * self.homes.len());
-        let homes =
-            if only < self.homes.len() { &self.homes[only..=only] } else { &self.homes[..] };
-        for home in homes {
-            self.event_log.note(format!("the store of node {} has {faults:?}", home.id));
-            home.set_store_faults(faults);
+        // Half of the draws lie beyond the last node, and stand for all nodes.
+        let node = self.random.below(2 * self.machines.len());
+        let machines = if node < self.machines.len() {
+            &self.machines[node..=node]
+        } else {
+            &self.machines[..]
+        };
+        for machine in machines {
+            self.event_log.note(format!("the store of node {} has {faults:?}", machine.id));
+            machine.set_store_faults(faults);
         }
         self.event_log.count(Event::StoreFault, 1);
         self.event_log.count(Event::ForgetfulStore, usize::from(faults.forgetful_percent > 0));
     }
 
     /// The log of the replica that leads a partition.
-    pub(super) fn leader_view(&self, place: &TopicPartition) -> Option<Arc<PartitionView>> {
-        let nodes = self.homes.iter().filter_map(|home| home.node.as_ref());
-        let mut replicas = nodes.filter_map(|node| node.replicas().find(place));
+    pub(super) fn leader_view(&self, tp: &TopicPartition) -> Option<Arc<PartitionView>> {
+        let nodes = self.machines.iter().filter_map(|machine| machine.node.as_ref());
+        let mut replicas = nodes.filter_map(|node| node.replicas().find(tp));
         replicas.find(|replica| replica.leads())?.open_view()
     }
 
     /// Waits until the leaders have uploaded the segments that are closed now.
     pub(super) async fn wait_for_copies(&mut self) {
-        for place in topics::partitions(&self.site) {
-            if !topics::is_tiered(&self.site, &place.topic) || self.cannot_copy(&place) {
+        for tp in topics::partitions(&self.site) {
+            if !topics::is_tiered(&self.site, &tp.topic) || self.cannot_copy(&tp) {
                 continue;
             }
-            let view = |world: &Self| world.leader_view(&place);
-            let Some(closed) =
-                view(self).and_then(|view| Some(view.segments().last()?.base_offset()))
-            else {
-                continue;
-            };
-            let copied = |view: &PartitionView| {
-                view.highest_remote_offset().map(|last| view.log_start_offset().max(last + 1))
-            };
+            let active_start =
+                self.leader_view(&tp).and_then(|view| Some(view.segments().last()?.base_offset()));
+            let Some(closed) = active_start else { continue };
+
             let mut waited = Duration::ZERO;
-            while view(self).and_then(|view| copied(&view)) < Some(closed)
-                && !self.event_log.has_findings()
-            {
-                self.pass(LOOK).await;
-                waited += LOOK;
+            while self.uploaded_end(&tp) < Some(closed) && !self.event_log.has_findings() {
+                self.run_for(CHECK_INTERVAL).await;
+                waited += CHECK_INTERVAL;
                 if waited >= COPYING_MAX {
                     self.event_log
-                        .find(format!("{place} is not uploaded up to {closed} after all faults"));
+                        .report(format!("{tp} is not uploaded up to {closed} after all faults"));
                 }
             }
         }
+
         let manifests =
             self.bucket.store.keys().into_iter().filter(|key| key.ends_with(".rsm-manifest"));
         self.event_log.count(Event::Copy, manifests.count());
+    }
+
+    /// The offset up to which the leader of a partition has uploaded or deleted its records. `None`
+    /// without a leader, or before its first upload.
+    fn uploaded_end(&self, tp: &TopicPartition) -> Option<Offset> {
+        let view = self.leader_view(tp)?;
+        let last_uploaded = view.highest_remote_offset()?;
+        Some(view.log_start_offset().max(last_uploaded + 1))
     }
 }

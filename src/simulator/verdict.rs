@@ -15,118 +15,130 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 impl World {
     /// Reads everything back, and compares it with what clients were told.
-    pub(super) async fn judge(&mut self) {
+    pub(super) async fn check_final_state(&mut self) {
         let mut client = Client::new("judge", 0, &self.shared);
         let mut input = Vec::new();
         let mut output = Vec::new();
-        let mut lasting = BTreeMap::new();
-        for place in topics::partitions(&self.site) {
-            let Some(found) = self.read(&mut client, &place).await else { return };
+        let mut lasting_offsets = BTreeMap::new();
+        for tp in topics::partitions(&self.site) {
+            let Some(found) = self.read(&mut client, &tp).await else { return };
             self.event_log.count(Event::KeptRecord, found.len());
-            lasting.insert(place.clone(), self.compare(&place, &found));
-            self.check_copies(&place).await;
+            lasting_offsets.insert(tp.clone(), self.compare(&tp, &found));
+            self.check_copies(&tp).await;
             if self.site.features.tables {
-                self.check_table(&mut client, &place, &found).await;
+                self.check_table(&mut client, &tp, &found).await;
             }
-            match &*place.topic {
+            match &*tp.topic {
                 INPUT => input.extend(found.into_values()),
                 OUTPUT => output.extend(found.into_values()),
                 _ => {}
             }
         }
         self.compare_replicas().await;
+
+        // The copier must have copied each record exactly once.
         if input != output {
-            let at = input.iter().zip(&output).take_while(|(one, other)| one == other).count();
-            self.event_log.find(format!(
-                "{} records were copied to {}, and differ from the {at}th: {:?} and {:?}",
+            let index = input.iter().zip(&output).take_while(|(a, b)| a == b).count();
+            self.event_log.report(format!(
+                "{} records were copied to {}, and differ from the {index}th: {:?} and {:?}",
                 input.len(),
                 output.len(),
-                input.get(at),
-                output.get(at)
+                input.get(index),
+                output.get(index)
             ));
         }
-        for home in &self.homes {
-            let Some(node) = &home.node else { continue };
+        self.check_topics_and_settings();
+
+        let known = self.shared.known.borrow().len();
+        self.event_log.note(format!("{known} records are known, {} copied", output.len()));
+        for tp in topics::shared_partitions(&self.site) {
+            self.wait_for_share_group(&tp, &lasting_offsets[&tp]).await;
+        }
+    }
+
+    /// Checks that every node has the topics and the settings whose changes were acknowledged.
+    fn check_topics_and_settings(&self) {
+        for machine in &self.machines {
+            let Some(node) = &machine.node else { continue };
             let image = node.image();
             let kept = self.shared.kept.borrow();
             for name in kept.iter().filter(|name| image.topics.by_name(name).is_none()) {
-                self.event_log.find(format!("node {} has lost the topic {name}", home.id));
+                self.event_log.report(format!("node {} has lost the topic {name}", machine.id));
             }
             if let Some(wrong) = self.shared.changes.borrow().find_wrong(&image) {
-                self.event_log.find(format!("on node {}, {wrong}", home.id));
+                self.event_log.report(format!("on node {}, {wrong}", machine.id));
             }
-        }
-        let known = self.shared.known.borrow().len();
-        self.event_log.note(format!("{known} records are known, {} copied", output.len()));
-        for place in topics::shared_partitions(&self.site) {
-            self.drain(&place, &lasting[&place]).await;
         }
     }
 
     /// Compares all records of a partition with what is known. Returns the offsets of those that stay for ever.
     pub(super) fn compare(
         &self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         found: &BTreeMap<Offset, String>,
     ) -> Vec<Offset> {
-        if place.topic == LEDGER {
-            let (mut ledger, found) =
-                (self.shared.ledger.borrow_mut(), Vec::from_iter(found.clone()));
+        if tp.topic == LEDGER {
+            let mut ledger = self.shared.ledger.borrow_mut();
+            let found = Vec::from_iter(found.clone());
             ledger.check_whole("the last reader", Offset::MAX, &found);
             ledger.count_compacted(&found);
             return ledger.last_values(&found);
         }
+
         let mut known = self.shared.known.borrow_mut();
         for (offset, value) in found {
-            known.learn(place, *offset, value, "read at the end");
+            known.learn(tp, *offset, value, "read at the end");
         }
-        known.compare(place, found);
-        if place.topic != OUTPUT {
-            known.check_gaps(place, found);
+        known.compare(tp, found);
+        // In the output topic, markers and aborted records leave gaps.
+        if tp.topic != OUTPUT {
+            known.check_gaps(tp, found);
         }
         found.keys().copied().collect()
     }
 
     /// Checks that each in-sync replica reaches from the first to the last record. Readers see only the leader's log,
     /// and a follower's loss would show after the next election.
-    pub(super) async fn check_copies(&self, place: &TopicPartition) {
-        let (first, end) = (self.shared.known.borrow().deleted(place), self.known_end(place));
-        for home in &self.homes {
-            let Some(node) = &home.node else { continue };
+    pub(super) async fn check_copies(&self, tp: &TopicPartition) {
+        let first = self.shared.known.borrow().deleted(tp);
+        let end = self.known_end(tp);
+        for machine in &self.machines {
+            let Some(node) = &machine.node else { continue };
             let image = node.image();
-            let partition = image.topics.partition(&place.topic, place.partition);
-            let is_in_sync = partition.is_some_and(|it| it.is_in_sync(home.id));
-            let Some(replica) = node.replicas().find(place).filter(|_| is_in_sync) else {
+            let partition = image.topics.partition(&tp.topic, tp.partition);
+            if !partition.is_some_and(|partition| partition.is_in_sync(machine.id)) {
                 continue;
-            };
+            }
+            let Some(replica) = node.replicas().find(tp) else { continue };
             // The healer may just have moved the replica away.
             let Ok(view) = replica.view().await else { continue };
-            let id = home.id;
+
+            let id = machine.id;
             let start = view.log_start_offset();
             let last = view.log_end_offset();
             // A compacted log may begin with its first remaining record.
-            if start > first && place.topic != LEDGER {
+            if start > first && tp.topic != LEDGER {
                 self.event_log
-                    .find(format!("{place}: node {id}, in sync, begins at {start}, not {first}"));
+                    .report(format!("{tp}: node {id}, in sync, begins at {start}, not {first}"));
             } else if last < end {
                 self.event_log
-                    .find(format!("{place}: node {id}, in sync, ends at {last}, not {end}"));
+                    .report(format!("{tp}: node {id}, in sync, ends at {last}, not {end}"));
             }
         }
     }
 
     /// Waits until the share group is done with the records at `offsets`.
-    async fn drain(&mut self, place: &TopicPartition, offsets: &[Offset]) {
+    async fn wait_for_share_group(&mut self, tp: &TopicPartition, offsets: &[Offset]) {
         let mut waited = Duration::ZERO;
         for offset in offsets {
-            while !self.shared.deliveries.borrow().is_settled(place, *offset) {
+            while !self.shared.deliveries.borrow().is_settled(tp, *offset) {
                 if waited >= END_MAX {
-                    self.event_log.find(format!("the share group does not get {place}@{offset}"));
+                    self.event_log.report(format!("the share group does not get {tp}@{offset}"));
                 }
                 if self.event_log.has_findings() {
                     return;
                 }
-                self.pass(PAUSE).await;
+                self.run_for(PAUSE).await;
                 waited += PAUSE;
             }
         }
@@ -137,16 +149,16 @@ impl World {
     pub(super) async fn read(
         &self,
         client: &mut Client,
-        place: &TopicPartition,
+        tp: &TopicPartition,
     ) -> Option<BTreeMap<Offset, String>> {
-        self.read_up_to(client, place, self.known_end(place)).await
+        self.read_up_to(client, tp, self.known_end(tp)).await
     }
 
     /// The offset after the last record of a partition that clients know of.
-    pub(super) fn known_end(&self, place: &TopicPartition) -> Offset {
-        match &*place.topic {
+    pub(super) fn known_end(&self, tp: &TopicPartition) -> Offset {
+        match &*tp.topic {
             LEDGER => self.shared.ledger.borrow().end(),
-            _ => self.shared.known.borrow().end(place),
+            _ => self.shared.known.borrow().end(tp),
         }
     }
 
@@ -154,17 +166,18 @@ impl World {
     pub(super) async fn read_up_to(
         &self,
         client: &mut Client,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         known_end: Offset,
     ) -> Option<BTreeMap<Offset, String>> {
-        self.read_from(client, place, 0, known_end).await
+        self.read_from(client, tp, 0, known_end).await
     }
 
-    /// Like `read_up_to`, from `position` on.
+    /// Reads the committed records of a partition from `position` to its end, and retries until
+    /// that end has reached `known_end`. Returns `None` after reporting a finding.
     pub(super) async fn read_from(
         &self,
         client: &mut Client,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         mut position: Offset,
         known_end: Offset,
     ) -> Option<BTreeMap<Offset, String>> {
@@ -172,8 +185,8 @@ impl World {
         let mut failures = 0;
         let mut is_at_end = false;
         while failures < ATTEMPTS {
-            position = self.shared.known.borrow().next_readable(place, position);
-            let Ok(partition) = client.fetch(place, position, true).await else {
+            position = self.shared.known.borrow().next_readable(tp, position);
+            let Ok(partition) = client.fetch(tp, position, true).await else {
                 failures += 1;
                 tokio::time::sleep(PAUSE).await;
                 continue;
@@ -193,15 +206,16 @@ impl World {
                     position = next;
                 }
                 Err(error) => {
-                    self.event_log.find(format!("{place}@{position}: {error}"));
+                    self.event_log.report(format!("{tp}@{position}: {error}"));
                     return None;
                 }
             }
         }
+
         if is_at_end {
             return Some(found);
         }
-        self.event_log.find(format!("{place} cannot be read at the end"));
+        self.event_log.report(format!("{tp} cannot be read at the end"));
         None
     }
 }

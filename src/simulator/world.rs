@@ -9,7 +9,7 @@ use crate::clients::{self, Running, Shared, topics};
 use crate::counts::Event;
 use crate::course::{Features, Steps};
 use crate::event_log::EventLog;
-use crate::home::{Home, Site};
+use crate::home::{Machine, Site};
 use crate::metadata::Metadata;
 use crate::operator::Operator;
 use crate::replicas::Replicas;
@@ -18,7 +18,7 @@ use vltava_network::transport::memory::Network;
 use vltava_protocol::random::Random;
 
 /// How often the invariants are checked while time passes.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new cluster may take until its topics are there.
 const START_MAX: Duration = Duration::from_secs(120);
 /// How long a client may take to end its last request.
@@ -29,14 +29,16 @@ pub(super) struct World {
     pub(super) event_log: EventLog,
     pub(super) random: Random,
     pub(super) network: Network,
-    pub(super) homes: Vec<Home>,
+    /// The machines of the nodes. A `usize` called `node` is an index into this list.
+    pub(super) machines: Vec<Machine>,
     pub(super) shared: Shared,
     pub(super) site: Site,
     /// The node that has lost records, until all replicas are in sync again.
     pub(super) node_with_loss: Option<usize>,
     /// The node with a damaged segment, which nobody may have noticed yet.
     pub(super) node_with_damage: Option<usize>,
-    /// Whether some nodes have false metadata. They then agree on nothing, and may refuse to run.
+    /// Whether some nodes have another history of the metadata. They then agree on nothing, and may
+    /// refuse to run.
     pub(super) has_two_histories: bool,
     pub(super) replicas: Replicas,
     pub(super) bucket: Bucket,
@@ -50,22 +52,25 @@ impl World {
         let mut random = Random::new(seed);
         let site = Site::new(&mut random, features, 0);
         let network = Network::new(random.next_u64());
-        Self::at(site, network, random, event_log)
+        Self::in_network(site, network, random, event_log)
     }
 
     /// Like `new`, in a network that may have other clusters.
-    pub(super) fn at(
+    pub(super) fn in_network(
         site: Site,
         network: Network,
         mut random: Random,
         event_log: EventLog,
     ) -> Self {
         let bucket = Bucket::new(event_log.clone(), &site);
-        let mut home =
-            |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);
-        let more = i32::from(site.features.racks) + site.features.separate_controllers;
-        let homes = (1..=site.features.nodes() + more).map(&mut home).collect();
+        let extra_nodes = i32::from(site.features.racks) + site.features.separate_controllers;
+        let mut machines = Vec::new();
+        for id in 1..=site.features.nodes() + extra_nodes {
+            let clock_gain = random.below(20_000) as i64 - 10_000;
+            machines.push(Machine::new(id, &site, clock_gain, &bucket.store));
+        }
         event_log.note(&site);
+
         Self {
             shared: Shared::new(&event_log, &network, &site),
             site,
@@ -76,7 +81,7 @@ impl World {
             event_log,
             random,
             network,
-            homes,
+            machines,
             node_with_loss: None,
             node_with_damage: None,
             has_two_histories: false,
@@ -84,11 +89,14 @@ impl World {
     }
 
     /// Carries out the whole run, up to the first finding.
-    pub(super) async fn live(mut self, mut steps: Steps) {
-        (0..self.homes.len()).for_each(|node| self.start(node));
+    pub(super) async fn run_to_end(mut self, mut steps: Steps) {
+        for node in 0..self.machines.len() {
+            self.start(node);
+        }
         if self.set_up().await.is_none() {
             return;
         }
+
         let clients = clients::start(&mut self.random, &self.shared);
         while let Some(step) = steps(&self.event_log.counts()) {
             self.step(step).await;
@@ -96,18 +104,20 @@ impl World {
                 return;
             }
         }
+
         self.heal().await;
         if !self.event_log.has_findings() {
             self.finish(clients).await;
         }
     }
 
-    /// Creates the clients' topics. None after a finding.
+    /// Creates the clients' topics, and waits until all replicas are in sync. `None` after a
+    /// finding.
     pub(super) async fn set_up(&mut self) -> Option<()> {
         let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
         // Every node must know the settings before a client comes.
-        if set_up.await.is_err() || !self.gather().await {
-            self.event_log.find("a new cluster does not serve");
+        if set_up.await.is_err() || !self.recover_fully().await {
+            self.event_log.report("a new cluster does not serve");
             return None;
         }
         Some(())
@@ -123,17 +133,21 @@ impl World {
             self.settle_groups().await;
             clients.members.iter().for_each(JoinHandle::abort);
         }
+
         // The followers learn what is committed with their next fetch.
-        self.pass(Duration::from_secs(1)).await;
-        self.replicas.check_again(&self.homes);
+        self.run_for(Duration::from_secs(1)).await;
+        self.replicas.check_again(&self.machines);
         if self.site.features.tiering {
             self.wait_for_copies().await;
-            self.bucket.check(&self.homes, &self.replicas, &self.shared.known.borrow(), true);
+            self.bucket.check(&self.machines, &self.replicas, &self.shared.known.borrow(), true);
         }
-        self.homes.iter_mut().for_each(|home| home.is_audit_due = true);
-        self.look();
+        for machine in &mut self.machines {
+            machine.is_audit_due = true;
+        }
+        self.check_invariants();
+
         if !self.event_log.has_findings() {
-            self.judge().await;
+            self.check_final_state().await;
             self.shared.is_drained.set(true);
             self.join(clients.workers).await;
             self.end_operations().await;
@@ -155,62 +169,64 @@ impl World {
 
     /// Starts a node's process.
     pub(super) fn start(&mut self, node: usize) {
-        let home = &mut self.homes[node];
-        self.event_log.note(format!("start node {}", home.id));
-        self.event_log.count(Event::StartWithoutDisk, usize::from(home.lacks_disk()));
-        if let Err(error) = home.start(&self.network) {
-            let text = format!("node {} does not start: {error}", home.id);
+        let machine = &mut self.machines[node];
+        self.event_log.note(format!("start node {}", machine.id));
+        self.event_log.count(Event::StartWithoutDisk, usize::from(machine.lacks_disk()));
+        if let Err(error) = machine.start(&self.network) {
+            let text = format!("node {} does not start: {error}", machine.id);
             // A failed start is a violation only on a single node: a cluster's disks may stay broken.
             if self.site.features.single_node {
-                self.event_log.find(text)
+                self.event_log.report(text);
             } else {
-                self.event_log.note(text)
+                self.event_log.note(text);
             }
-            home.kill(&self.network);
+            machine.kill(&self.network);
         }
     }
 
-    /// Lets time pass, and looks at the nodes all along.
-    pub(super) async fn pass(&mut self, time: Duration) {
+    /// Lets simulated time pass, and checks the invariants all along. Returns early after a
+    /// finding.
+    pub(super) async fn run_for(&mut self, time: Duration) {
         let mut left = time;
         while !left.is_zero() && !self.event_log.has_findings() {
-            let slice = left.min(LOOK);
+            let slice = left.min(CHECK_INTERVAL);
             tokio::time::sleep(slice).await;
             left -= slice;
-            self.look();
+            self.check_invariants();
         }
     }
 
-    /// Lets up to `most` milliseconds pass.
-    pub(super) async fn pause(&mut self, most: usize) {
-        let pause = self.random.below(most) as u64;
-        self.pass(Duration::from_millis(pause)).await;
+    /// Lets a random time of less than `max_ms` pass.
+    pub(super) async fn pause(&mut self, max_ms: usize) {
+        let pause = self.random.below(max_ms) as u64;
+        self.run_for(Duration::from_millis(pause)).await;
     }
 
     /// Checks the invariants, and notes nodes that have ended. Only a disk failure is a valid reason for a node to
     /// exit.
-    pub(super) fn look(&mut self) {
-        self.event_log.look();
-        for home in &mut self.homes {
-            if let Some((why, gave_up)) = home.node.as_mut().and_then(|node| node.has_ended()) {
-                let text = format!("node {} has ended: {why}", home.id);
-                if gave_up && !home.has_bad_disk && !self.has_two_histories {
-                    self.event_log.find(text)
+    pub(super) fn check_invariants(&mut self) {
+        self.event_log.count_check();
+        for machine in &mut self.machines {
+            if let Some((why, gave_up)) = machine.node.as_mut().and_then(|node| node.has_ended()) {
+                let text = format!("node {} has ended: {why}", machine.id);
+                if gave_up && !machine.has_bad_disk && !self.has_two_histories {
+                    self.event_log.report(text);
                 } else {
-                    self.event_log.note(text)
+                    self.event_log.note(text);
                 }
-                home.kill(&self.network);
+                machine.kill(&self.network);
             }
         }
+
         if self.has_two_histories {
             return;
         }
-        self.replicas.check(&self.homes);
-        self.metadata.check(&self.homes);
+        self.replicas.check(&self.machines);
+        self.metadata.check(&self.machines);
         self.check_alarms();
-        self.shared.deliveries.borrow_mut().check(|place| self.metadata.leader(place));
+        self.shared.deliveries.borrow_mut().check(|tp| self.metadata.leader(tp));
         if self.site.features.tiering {
-            self.bucket.check(&self.homes, &self.replicas, &self.shared.known.borrow(), false);
+            self.bucket.check(&self.machines, &self.replicas, &self.shared.known.borrow(), false);
         }
         if self.site.features.compaction {
             self.audit();
@@ -224,8 +240,8 @@ impl World {
     pub(super) async fn join(&self, clients: Vec<JoinHandle<()>>) {
         for client in clients {
             match timeout(END_MAX, client).await {
-                Err(_) => self.event_log.find("a client does not finish"),
-                Ok(Err(error)) => self.event_log.find(format!("a client has failed: {error}")),
+                Err(_) => self.event_log.report("a client does not finish"),
+                Ok(Err(error)) => self.event_log.report(format!("a client has failed: {error}")),
                 Ok(Ok(())) => {}
             }
         }

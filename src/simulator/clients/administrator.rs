@@ -19,8 +19,8 @@ const KEPT_MAX: usize = 6;
 const PAUSE_MS: usize = 4_000;
 /// The time that the controller has for a change, in milliseconds.
 const CHANGE_MS: i32 = 5_000;
-/// How long [`insist`] waits for its response, in milliseconds.
-const INSISTENCE_MS: u64 = 15_000;
+/// How long [`create_at_node`] waits for its response, in milliseconds.
+const CREATION_LIMIT_MS: u64 = 15_000;
 
 /// Changes the cluster until the run is over.
 pub(super) async fn run(mut client: Client) {
@@ -28,7 +28,7 @@ pub(super) async fn run(mut client: Client) {
         client.pause(PAUSE_MS).await;
         let changed = match client.random.below(9) {
             0 => create(&mut client, SCRATCH).await,
-            1 => keep_one(&mut client).await,
+            1 => create_lasting_topic(&mut client).await,
             2 | 3 => topics::delete(&mut client.cluster, vec![SCRATCH.to_owned()], CHANGE_MS).await,
             4 | 5 => move_pears(&mut client).await,
             6 if client.shared.site.voters == Voters::Removed => remove_voter(&mut client).await,
@@ -42,7 +42,7 @@ pub(super) async fn run(mut client: Client) {
 }
 
 /// Creates a topic that must be there at the end, if the cluster says that it is.
-async fn keep_one(client: &mut Client) -> Result<(), ClientError> {
+async fn create_lasting_topic(client: &mut Client) -> Result<(), ClientError> {
     let number = client.shared.kept.borrow().len();
     if number < KEPT_MAX {
         let name = format!("kept-{number}");
@@ -57,8 +57,8 @@ async fn keep_one(client: &mut Client) -> Result<(), ClientError> {
 }
 
 /// Asks one node to create a topic, and waits for the outcome. If it reports success, the topic must stay.
-pub(crate) async fn insist(shared: Shared, node: NodeId, topic: String) {
-    let Ok(connection) = shared.connect(node, INSISTENCE_MS).await else { return };
+pub(crate) async fn create_at_node(shared: Shared, node: NodeId, topic: String) {
+    let Ok(connection) = shared.connect(node, CREATION_LIMIT_MS).await else { return };
     let mut request = requests::create(&topic, 1, &[]);
     request.topics[0].replication_factor = 2;
     let answer = connection.send(&request, requests::CREATE).await;
@@ -80,13 +80,13 @@ async fn create(client: &mut Client, topic: &str) -> Result<(), ClientError> {
 async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
     let mut nodes = [1, 2, 3];
     client.random.shuffle(&mut nodes);
-    let replicas = (client.random.below(4) > 0).then(|| nodes[..2].to_vec());
+    let is_cancelled = client.random.below(4) == 0;
+    let replicas = if is_cancelled { None } else { Some(nodes[..2].to_vec()) };
     let text = format!("pears move to {replicas:?}");
-    let place = TopicPartition::new(PEARS, 0);
-    let moved =
-        partitions::reassign(&mut client.cluster, vec![(&place, replicas)], true, CHANGE_MS)
-            .await
-            .map(drop);
+    let tp = TopicPartition::new(PEARS, 0);
+    let moved = partitions::reassign(&mut client.cluster, vec![(&tp, replicas)], true, CHANGE_MS)
+        .await
+        .map(drop);
     client
         .shared
         .event_log
@@ -96,17 +96,18 @@ async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
 
 /// Deletes some of the older half of the records, so that remote segments expire.
 async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
-    let place = TopicPartition::new(PEARS, 0);
-    let half = client.shared.known.borrow().end(&place) / 2;
+    let tp = TopicPartition::new(PEARS, 0);
+    let half = client.shared.known.borrow().end(&tp) / 2;
     let offset = client.random.below(half as usize + 1) as Offset;
     // Never deletes past a lost object, so that it stays in the log until the end of the run.
-    let offset = offset.min(client.shared.known.borrow().first_excused(&place).unwrap_or(offset));
-    client.shared.known.borrow_mut().delete(&place, offset);
+    let offset = offset.min(client.shared.known.borrow().first_excused(&tp).unwrap_or(offset));
+    client.shared.known.borrow_mut().delete(&tp, offset);
     client.shared.event_log.note(format!("pears are deleted up to {offset}"));
-    let request = partitions::delete_records_request([(&place, offset)], 2_000);
-    let answer = client.ask_leader(&place, &request, 2).await?;
+
+    let request = partitions::delete_records_request([(&tp, offset)], 2_000);
+    let answer = client.ask_leader(&tp, &request, 2).await?;
     let code = answer.topics[0].partitions[0].error_code;
-    ClientError::check(code, None).inspect_err(|_| client.cluster.forget_leader(&place))?;
+    ClientError::check(code, None).inspect_err(|_| client.cluster.forget_leader(&tp))?;
     client.shared.event_log.count(Event::Expiry, 1);
     Ok(())
 }
@@ -122,11 +123,12 @@ async fn elect(client: &mut Client) -> Result<(), ClientError> {
 async fn remove_voter(client: &mut Client) -> Result<(), ClientError> {
     let answer = client.cluster.ask(&quorum::request()).await?;
     ClientError::check(answer.error_code, None)?;
-    let known = answer.topics.first().and_then(|topic| topic.partitions.first());
-    let voters = known.map(|partition| partition.current_voters.clone()).unwrap_or_default();
+    let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
+    let voters = partition.map(|partition| partition.current_voters.clone()).unwrap_or_default();
     if voters.len() < 3 {
         return Ok(());
     }
+
     let voter = client.random.one(&voters);
     let request = RemoveRaftVoterRequest {
         cluster_id: None,

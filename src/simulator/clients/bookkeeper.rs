@@ -25,7 +25,9 @@ pub(super) async fn run(mut client: Client) {
         }
         while !client.is_over() {
             client.pause(PAUSE_MS).await;
-            let Ok(next) = book(&mut client, producer, &mut next_value).await else { break };
+            let Ok(next) = run_transaction(&mut client, producer, &mut next_value).await else {
+                break;
+            };
             producer = next;
             client.succeeded();
         }
@@ -33,7 +35,7 @@ pub(super) async fn run(mut client: Client) {
 }
 
 /// Runs one transaction. Returns the producer id and epoch for the next one.
-async fn book(
+async fn run_transaction(
     client: &mut Client,
     producer: Producer,
     next_value: &mut u64,
@@ -44,14 +46,17 @@ async fn book(
         entries.extend(write(client, producer, sequence, next_value).await?);
         client.pause(OPEN_MS).await;
     }
+
     let commits = client.random.below(5) < 3;
-    let number = commits.then(|| client.shared.ledger.borrow_mut().decide(entries));
+    let number =
+        if commits { Some(client.shared.ledger.borrow_mut().decide(entries)) } else { None };
     let next = if commits || client.random.below(4) > 0 {
-        transactions::end(client, &transactions::ending(client, producer, commits)).await?
+        transactions::end(client, &transactions::end_request(client, producer, commits)).await?
     } else {
         // Initializes the producer again, as after a client restart, so the coordinator aborts the transaction.
         transactions::begin(client).await?
     };
+
     if let Some(number) = number {
         client.shared.ledger.borrow_mut().confirm(number);
     }
@@ -62,22 +67,26 @@ async fn book(
 /// Writes one batch, and returns its records.
 async fn write(
     client: &mut Client,
-    (id, epoch): Producer,
+    producer: Producer,
     sequence: i32,
     next_value: &mut u64,
 ) -> Result<Vec<Entry>, ClientError> {
+    let (id, epoch) = producer;
     let mut batch = BatchBuilder::new().producer(id, epoch, sequence).transactional(true);
     let mut records = Vec::new();
+    // With the feature `tombstones` there are four times as many keys and tombstones.
     let factor = if client.shared.site.features.tombstones { 4 } else { 1 };
     for _ in 0..=client.random.below(3) {
+        // Two draws, so that high keys are rare.
         let keys = 1 + client.random.below(factor * KEYS);
         let key = client.random.below(keys) as u8;
         *next_value += 1;
-        let value =
-            (client.random.below(10) >= factor).then(|| format!("{}/{next_value}", client.name));
+        let is_tombstone = client.random.below(10) < factor;
+        let value = if is_tombstone { None } else { Some(format!("{}/{next_value}", client.name)) };
         batch.append(client.clock.now(), Some(&[key]), value.as_deref().map(str::as_bytes));
         records.push((key, value.unwrap_or_default()));
     }
+
     let first = transactions::write(client, LEDGER, batch.build()).await?;
     Ok((first..).zip(records).map(|(offset, (key, value))| Entry { offset, key, value }).collect())
 }

@@ -51,43 +51,40 @@ impl Group {
                 self.had_member = true;
                 member::join_once(client, &self.name).await;
             }
+
             self.tried += 1;
             let request = commit(&self.name, "apples", self.tried);
-            match client.ask_coordinator(CoordinatorKind::Group, &self.name, &request, COMMIT).await
-            {
-                Ok(answer) => {
-                    match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
-                        Some(ErrorCode::None) => self.acknowledged = self.tried,
-                        Some(ErrorCode::UnknownMemberId) if self.had_member => {}
-                        Some(code) if code.is_retriable() => {}
-                        code => {
-                            client
-                                .shared
-                                .event_log
-                                .find(format!("{} got the error {code:?}", self.name));
-                        }
-                    }
+            let answer =
+                client.ask_coordinator(CoordinatorKind::Group, &self.name, &request, COMMIT).await;
+            let Ok(answer) = answer else { return };
+            match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
+                Some(ErrorCode::None) => self.acknowledged = self.tried,
+                Some(ErrorCode::UnknownMemberId) if self.had_member => {}
+                Some(code) if code.is_retriable() => {}
+                code => {
+                    client.shared.event_log.report(format!("{} got the error {code:?}", self.name))
                 }
-                Err(_) => return,
             }
         }
     }
 
-    /// Reads the group's committed offset back. False if there is no response.
+    /// Reads the group's committed offset back, and checks that it lies between the last
+    /// acknowledged and the last tried one. Returns `false` if it cannot be read.
     async fn read(&mut self, client: &mut Client) -> bool {
         let Ok(answer) = client.committed(&self.name, "apples").await else { return false };
         if answer.error_code != 0 {
             client.expect_retriable(&self.name, answer.error_code);
             return false;
         }
-        let found = answer.topics[0].partitions[0].committed_offset.max(0);
-        if !(self.acknowledged..=self.tried).contains(&found) {
-            client.shared.event_log.find(format!(
-                "{} reads the committed offset {found}; {} was acknowledged, and {} was tried",
+
+        let offset = answer.topics[0].partitions[0].committed_offset.max(0);
+        if !(self.acknowledged..=self.tried).contains(&offset) {
+            client.shared.event_log.report(format!(
+                "{} reads the committed offset {offset}; {} was acknowledged, and {} was tried",
                 self.name, self.acknowledged, self.tried
             ));
         }
-        self.acknowledged = found;
+        self.acknowledged = offset;
         true
     }
 }

@@ -22,18 +22,20 @@ const PAUSE_MS: usize = 800;
 /// Copies until the run is over and nothing is left.
 pub(super) async fn run(mut client: Client) {
     let input = TopicPartition::new(INPUT, 0);
-    let mut least = 0;
+    // The last position that is known to be committed.
+    let mut last_position = 0;
     let mut last_end = None;
     loop {
         client.pause(PAUSE_MS).await;
         let Ok(mut producer) = begin(&mut client).await else { continue };
         let Ok(mut position) = position(&mut client).await else { continue };
-        if position < least {
-            let text = format!("the offset of {ID} went back from {least} to {position}");
-            client.shared.event_log.find(text);
+        if position < last_position {
+            let text = format!("the offset of {ID} went back from {last_position} to {position}");
+            client.shared.event_log.report(text);
         }
+
         loop {
-            least = position;
+            last_position = position;
             let is_drained = client.is_over() && client.shared.is_fed.get();
             match copy(&mut client, producer, position, &mut last_end).await {
                 Ok(Some((next, successor))) => {
@@ -65,8 +67,12 @@ async fn position(client: &mut Client) -> Result<Offset, ClientError> {
     Ok(partition.committed_offset.max(0))
 }
 
-/// Copies some records in one transaction. Returns the next position, and the producer's next epoch; none if there was
-/// nothing to copy or the transaction was aborted on purpose.
+/// Copies some records from the offset `from` on in one transaction, which sometimes aborts on
+/// purpose. Returns the next position and the producer's next epoch; `None` if there was nothing to
+/// copy.
+///
+/// `last_end` keeps the previous transaction's EndTxn request, to send it again in this
+/// transaction.
 async fn copy(
     client: &mut Client,
     producer: Producer,
@@ -75,14 +81,15 @@ async fn copy(
 ) -> Result<Option<(Offset, Producer)>, ClientError> {
     let input = TopicPartition::new(INPUT, 0);
     let partition = client.fetch(&input, from, true).await?;
-    let read = records::read(&partition, from).map_err(ClientError::Protocol)?;
-    let (mut found, _) = read;
+    let (mut input_records, _) = records::read(&partition, from).map_err(ClientError::Protocol)?;
     // At the end of a run there are no faults, so the remaining records are copied in large transactions.
-    found.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
-    let Some((last, _)) = found.last() else { return Ok(None) };
+    input_records.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
+    let Some((last, _)) = input_records.last() else { return Ok(None) };
     let next = last + 1;
-    let values = found.iter().map(|(_, value)| value);
-    let batch = records::write(&[], values, (producer.0, producer.1, 0), true, client.clock.now());
+
+    let values = input_records.iter().map(|(_, value)| value);
+    let (id, epoch) = producer;
+    let batch = records::write(&[], values, (id, epoch, 0), true, client.clock.now());
     transactions::write(client, OUTPUT, batch).await?;
     if client.random.below(5) == 0
         && let Some(late) = last_end.take()
@@ -91,13 +98,16 @@ async fn copy(
         // matter.
         let _ = ask(client, CoordinatorKind::Transaction, &late, END).await;
     }
+
     commit_offset(client, producer, next).await?;
     let committed = client.random.below(10) > 0;
     if committed {
         let mut known = client.shared.known.borrow_mut();
-        found.iter().for_each(|(_, value)| known.decide(value));
+        for (_, value) in &input_records {
+            known.decide(value);
+        }
     }
-    let request = transactions::ending(client, producer, committed);
+    let request = transactions::end_request(client, producer, committed);
     let successor = transactions::end(client, &request).await?;
     *last_end = Some(request);
     let position = if committed { next } else { from };
@@ -107,9 +117,10 @@ async fn copy(
 /// Adds the consumer group's offset commit to the transaction.
 async fn commit_offset(
     client: &mut Client,
-    (producer_id, producer_epoch): Producer,
+    producer: Producer,
     offset: Offset,
 ) -> Result<(), ClientError> {
+    let (producer_id, producer_epoch) = producer;
     let partition =
         TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
     let topic = TxnOffsetCommitRequestTopic {
@@ -125,6 +136,7 @@ async fn commit_offset(
         topics: vec![topic],
         ..Default::default()
     };
+
     retry(client, async |client| {
         let answer = ask(client, CoordinatorKind::Group, &request, 5).await?;
         ClientError::check(answer.topics[0].partitions[0].error_code, None)

@@ -18,20 +18,22 @@ const TIME_LIMIT_MS: u64 = 40_000;
 /// Joins `group`, syncs, sends a heartbeat, and mostly leaves.
 pub(super) async fn join_once(client: &mut Client, group: &str) {
     let event_log = client.shared.event_log.clone();
-    let power_failures = || event_log.counts().of(Event::PowerFailure);
+    let power_failures = || event_log.counts().get(Event::PowerFailure);
     let before = power_failures();
     let done = tokio::time::timeout(Duration::from_millis(TIME_LIMIT_MS), rebalance(client, group));
     // A hang is a failure only without a power failure: a machine without power does not close connections.
     if done.await.is_err() && power_failures() == before {
-        event_log.find(format!("a member of {group} gets no response"));
+        event_log.report(format!("a member of {group} gets no response"));
     }
 }
 
+/// Takes one member through a rebalance of `group`, in which it assigns everything to itself.
 async fn rebalance(client: &mut Client, group: &str) -> Result<(), ClientError> {
     let connection = client.shared.connect(1, 2 * TIME_LIMIT_MS).await?;
     let joined = connection.send(&join(group, ""), JOIN).await?;
     ClientError::check(joined.error_code, None)?;
     client.shared.event_log.count(Event::Rebalance, 1);
+
     let group_id = group.to_owned();
     let member_id = joined.member_id;
     let generation_id = joined.generation_id;
@@ -48,10 +50,11 @@ async fn rebalance(client: &mut Client, group: &str) -> Result<(), ClientError> 
         ..Default::default()
     };
     connection.send(&sync, 2).await?;
-    let beat = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
-    connection.send(&beat, 2).await?;
+
+    let heartbeat = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
+    connection.send(&heartbeat, 2).await?;
     if client.random.below(3) > 0 {
-        let HeartbeatRequest { group_id, member_id, .. } = beat;
+        let HeartbeatRequest { group_id, member_id, .. } = heartbeat;
         connection
             .send(&LeaveGroupRequest { group_id, member_id, ..Default::default() }, 2)
             .await?;

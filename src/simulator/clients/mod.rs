@@ -35,7 +35,7 @@ use crate::deliveries::Deliveries;
 use crate::event_log::EventLog;
 use crate::groups::Groups;
 use crate::home::{BEGINNING, Site};
-use crate::known::Known;
+use crate::known::KnownRecords;
 use crate::ledger::Ledger;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::requests::{COMMITTED, FETCH, PRODUCE, committed, fetch, produce, produced};
@@ -66,7 +66,7 @@ pub(super) const CLIENTS: NodeId = 100;
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) event_log: EventLog,
-    pub(super) known: Rc<RefCell<Known>>,
+    pub(super) known: Rc<RefCell<KnownRecords>>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) deliveries: Rc<RefCell<Deliveries>>,
     pub(super) groups: Rc<RefCell<Groups>>,
@@ -91,7 +91,7 @@ impl Shared {
     pub(super) fn new(event_log: &EventLog, network: &Network, site: &Site) -> Self {
         Self {
             event_log: event_log.clone(),
-            known: Rc::new(RefCell::new(Known::new(event_log.clone()))),
+            known: Rc::new(RefCell::new(KnownRecords::new(event_log.clone()))),
             ledger: Rc::new(RefCell::new(Ledger::new(event_log.clone()))),
             deliveries: Rc::new(RefCell::new(Deliveries::new(event_log.clone()))),
             host: network.host(site.ip_of(CLIENTS)),
@@ -128,6 +128,7 @@ impl Shared {
     }
 }
 
+/// One simulated client: its connections, its own random numbers, and the state that all share.
 pub(super) struct Client {
     name: &'static str,
     pub(super) cluster: Cluster,
@@ -137,6 +138,7 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// A client that must succeed again after all faults. A third of the clients are hasty.
     pub(super) fn new(name: &'static str, seed: u64, shared: &Shared) -> Self {
         shared.progress.borrow_mut().insert(name, 0);
         let mut random = Random::new(seed);
@@ -157,7 +159,7 @@ impl Client {
     }
 
     /// A client for a single task, with the normal timeout. Its successes are not required for the run to pass.
-    pub(super) fn aside(name: &'static str, shared: &Shared) -> Self {
+    pub(super) fn for_task(name: &'static str, shared: &Shared) -> Self {
         let cluster = shared.tool(Duration::from_millis(TIME_LIMIT_MS));
         let client = Self { cluster, ..Self::new(name, 0, shared) };
         shared.progress.borrow_mut().remove(name);
@@ -177,23 +179,23 @@ impl Client {
     fn expect_retriable(&self, subject: impl Display, code: i16) {
         let code = ErrorCode::from_code(code);
         if self.shared.site.features.single_node && !code.is_some_and(ErrorCode::is_retriable) {
-            self.shared.event_log.find(format!("{} got {code:?} for {subject}", self.name));
+            self.shared.event_log.report(format!("{} got {code:?} for {subject}", self.name));
         }
     }
 
-    /// Waits up to `most` milliseconds.
-    async fn pause(&mut self, most: usize) {
-        let pause = Duration::from_millis(self.random.below(most) as u64);
+    /// Waits for a random time of less than `max_ms`.
+    async fn pause(&mut self, max_ms: usize) {
+        let pause = Duration::from_millis(self.random.below(max_ms) as u64);
         tokio::time::sleep(pause).await;
     }
 
     /// The pause of a client that is in every run. It is twice as long if the clients of an optional feature run too,
     /// so that all runs have about the same traffic and cost.
-    async fn rest(&mut self, most: usize) {
+    async fn rest(&mut self, max_ms: usize) {
         let Features { share_group, directories, compaction, tiering, racks, .. } =
             self.shared.site.features;
         let has_feature = share_group || directories || compaction || tiering || racks;
-        self.pause(if has_feature { 2 * most } else { most }).await;
+        self.pause(if has_feature { 2 * max_ms } else { max_ms }).await;
     }
 
     /// Sends a request to the coordinator of `key`, once.
@@ -211,17 +213,17 @@ impl Client {
     /// Sends a request to the leader of a partition, once.
     async fn ask_leader<R: Request>(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         request: &R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
-        let leader = self.cluster.find_leader(place).await?;
+        let leader = self.cluster.find_leader(tp).await?;
         let answer = match self.cluster.node(leader).await {
             Ok(connection) => connection.send(request, version).await,
             Err(error) => Err(error),
         };
         if answer.is_err() {
-            self.cluster.forget_leader(place);
+            self.cluster.forget_leader(tp);
         }
         answer
     }
@@ -229,33 +231,32 @@ impl Client {
     /// Sends a batch once. Returns its offset or the leader's error; none without a response.
     async fn produce(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         batch: Bytes,
     ) -> Option<Result<Offset, ErrorCode>> {
-        let request = produce(&place.topic, place.partition, batch);
-        let answer = self.ask_leader(place, &request, PRODUCE).await.ok()?;
-        let told = produced(&answer);
-        Some(
-            ClientError::check(told.error_code, None)
-                .map(|()| told.base_offset)
-                .map_err(Into::into),
-        )
+        let request = produce(&tp.topic, tp.partition, batch);
+        let answer = self.ask_leader(tp, &request, PRODUCE).await.ok()?;
+        let partition = produced(&answer);
+        Some(match ClientError::check(partition.error_code, None) {
+            Ok(()) => Ok(partition.base_offset),
+            Err(error) => Err(error.into()),
+        })
     }
 
     /// Sends a batch until it is acknowledged, or refused with an error that is not `is_transient`.
     async fn deliver(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         batch: Bytes,
         is_transient: fn(ErrorCode) -> bool,
     ) -> Result<Offset, ErrorCode> {
         loop {
-            match self.produce(place, batch.clone()).await {
+            match self.produce(tp, batch.clone()).await {
                 Some(Err(code)) if is_transient(code) => {}
                 Some(outcome) => return outcome,
                 None => {}
             }
-            self.cluster.forget_leader(place);
+            self.cluster.forget_leader(tp);
             self.pause(200).await;
         }
     }
@@ -279,40 +280,43 @@ impl Client {
     /// Fetches records from `offset` on. An error of the partition is an error here.
     pub(super) async fn fetch(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         offset: Offset,
         committed: bool,
     ) -> Result<PartitionData, ClientError> {
-        self.fetch_waiting(place, offset, committed, 0).await
+        self.fetch_waiting(tp, offset, committed, 0).await
     }
 
-    /// Like `fetch`, and waits for records. Only a fetch that has waited is served from memory.
+    /// Like `fetch`, and waits up to `wait_ms` for records. Only a fetch that has waited is served
+    /// from memory. Also checks that the broker serves nothing beyond what readers may see.
     async fn fetch_waiting(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         offset: Offset,
         committed: bool,
         wait_ms: i32,
     ) -> Result<PartitionData, ClientError> {
-        let mut request = fetch(&place.topic, place.partition, offset);
+        let mut request = fetch(&tp.topic, tp.partition, offset);
         request.max_wait_ms = wait_ms;
         request.min_bytes = wait_ms.min(1);
         request.isolation_level = i8::from(committed);
-        let mut answer = self.ask_leader(place, &request, FETCH).await?;
-        let topic = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
-        let Some(partition) = topic else {
+        let mut answer = self.ask_leader(tp, &request, FETCH).await?;
+
+        let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+        let Some(partition) = partition else {
             return Err(ClientError::Protocol("the partition is missing".to_owned()));
         };
         if partition.error_code != 0 {
-            self.expect_retriable(place, partition.error_code);
-            self.cluster.forget_leader(place);
+            self.expect_retriable(tp, partition.error_code);
+            self.cluster.forget_leader(tp);
         }
         ClientError::check(partition.error_code, None)?;
+
         let limit = if committed { partition.last_stable_offset } else { partition.high_watermark };
         if let Some(last) = records::last_batch(&partition).filter(|last| *last >= limit) {
             self.shared
                 .event_log
-                .find(format!("{place}@{last} is served, but readers must stop at {limit}"));
+                .report(format!("{tp}@{last} is served, but readers must stop at {limit}"));
         }
         Ok(partition)
     }
@@ -330,15 +334,20 @@ pub(super) struct Running {
     pub(super) workers: Vec<JoinHandle<()>>,
 }
 
-/// Starts all clients.
+/// Starts the clients that every run has, and those of the cluster's features.
 pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     let mut client = |name| Client::new(name, random.next_u64(), shared);
     let first_of = |topic| TopicPartition::new(topic, 0);
     let features = shared.site.features;
     let apples = vec![first_of("apples"), TopicPartition::new("apples", 1)];
     let mut fruit = vec![first_of("apples"), first_of(PEARS)];
-    fruit.extend(features.racks.then(|| first_of(topics::CHERRIES)));
-    fruit.extend(features.directories.then(|| first_of(PLUMS)));
+    if features.racks {
+        fruit.push(first_of(topics::CHERRIES));
+    }
+    if features.directories {
+        fruit.push(first_of(PLUMS));
+    }
+
     let mut first = vec![
         task::spawn(producer::run(client("producer-1"), apples)),
         task::spawn(producer::run(client("producer-2"), fruit)),
@@ -365,11 +374,13 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
         first.push(task::spawn(bookkeeper::run(client("bookkeeper-2"))));
         first.push(task::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
     }
-    let workers = ["worker-1", "worker-2"]
-        .into_iter()
-        .filter(|_| features.share_group)
-        .map(|name| task::spawn(worker::run(client(name))))
-        .collect();
+
+    let mut workers = Vec::new();
+    if features.share_group {
+        for name in ["worker-1", "worker-2"] {
+            workers.push(task::spawn(worker::run(client(name))));
+        }
+    }
     let copier = task::spawn(copier::run(client(copier::ID)));
     let members = if features.groups { consumer::start(random, shared) } else { Vec::new() };
     Running { first, copier, members, workers }

@@ -30,12 +30,8 @@ struct Batch {
     bytes: Bytes,
 }
 
-/// Writes to `place` with one producer after the other, until the run is over.
-pub(crate) async fn run(
-    mut client: Client,
-    place: TopicPartition,
-    receipts: Rc<RefCell<Receipts>>,
-) {
+/// Writes to `tp` with one producer after the other, until the run is over.
+pub(crate) async fn run(mut client: Client, tp: TopicPartition, receipts: Rc<RefCell<Receipts>>) {
     while let Some(id) = new_producer(&mut client).await {
         let mut sequences = 0..;
         for _ in 0..=client.random.below(2) {
@@ -46,8 +42,8 @@ pub(crate) async fn run(
                 let bytes = records::write(&[], [&value], (id, 0, sequence), false, now);
                 Batch { sequence, value, bytes }
             });
-            if let Err(code) = deliver(&mut client, &place, batches.collect(), &receipts).await {
-                receipts.borrow().give_up(&place, id, code);
+            if let Err(code) = deliver(&mut client, &tp, batches.collect(), &receipts).await {
+                receipts.borrow().give_up(&tp, id, code);
                 break;
             }
             client.pause(PAUSE_MS).await;
@@ -55,28 +51,31 @@ pub(crate) async fn run(
     }
 }
 
-/// Sends batches until all count as delivered, or the oldest is refused for good.
+/// Sends batches until all count as delivered, or the oldest is refused for good. Adds each
+/// delivered record to `receipts`.
 async fn deliver(
     client: &mut Client,
-    place: &TopicPartition,
+    tp: &TopicPartition,
     mut batches: VecDeque<Batch>,
     receipts: &RefCell<Receipts>,
 ) -> Result<(), ErrorCode> {
     loop {
         let mut losses = 0;
-        let answers = send(client, place, &batches, || losses = receipts.borrow().losses()).await;
+        let answers = send(client, tp, &batches, || losses = receipts.borrow().losses()).await;
         if batches[0].sequence == 0 && answers.len() > 1 && answers[0].is_err() {
             client.shared.event_log.count(Event::RefusedFirstBatch, 1);
         }
+
+        // A batch that succeeds confirms all earlier ones.
         let delivered = answers.iter().rposition(Result::is_ok).map_or(0, |last| last + 1);
         for (batch, answer) in batches.drain(..delivered).zip(&answers) {
-            receipts.borrow_mut().add(place, batch.value, answer.ok(), losses);
+            receipts.borrow_mut().add(tp, batch.value, answer.ok(), losses);
             client.succeeded();
         }
         match answers.get(delivered) {
             Some(Err(code)) if !code.is_retriable() => return Err(*code),
             _ if batches.is_empty() => return Ok(()),
-            _ => client.cluster.forget_leader(place),
+            _ => client.cluster.forget_leader(tp),
         }
         client.pause(if answers.is_empty() { PAUSE_MS / 2 } else { GAP_MS / 3 }).await;
     }
@@ -85,28 +84,30 @@ async fn deliver(
 /// Sends all batches before it reads a response. Returns the responses up to the first that does not come.
 async fn send(
     client: &mut Client,
-    place: &TopicPartition,
+    tp: &TopicPartition,
     batches: &VecDeque<Batch>,
     on_connected: impl FnOnce(),
 ) -> Vec<Result<Offset, ErrorCode>> {
     let mut in_flight = Vec::new();
     let mut answers = Vec::new();
-    let Ok(leader) = client.cluster.find_leader(place).await else { return answers };
+    let Ok(leader) = client.cluster.find_leader(tp).await else { return answers };
     let Ok(connection) = client.cluster.node(leader).await else { return answers };
     on_connected();
+
     for batch in batches {
         if !in_flight.is_empty() {
             client.pause(GAP_MS).await;
         }
-        let request = produce(&place.topic, place.partition, batch.bytes.clone());
+        let request = produce(&tp.topic, tp.partition, batch.bytes.clone());
         let Ok(answer) = connection.start(&request, PRODUCE) else { break };
         in_flight.push(answer);
     }
+
     for answer in in_flight {
         let Ok(answer) = answer.wait().await else { break };
-        let told = produced(&answer);
-        answers.push(match ErrorCode::from_code(told.error_code) {
-            Some(ErrorCode::None) => Ok(told.base_offset),
+        let partition = produced(&answer);
+        answers.push(match ErrorCode::from_code(partition.error_code) {
+            Some(ErrorCode::None) => Ok(partition.base_offset),
             code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         });
     }

@@ -10,27 +10,28 @@ use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 /// The pause between two batches, in milliseconds.
 const PAUSE_MS: usize = 600;
 
-/// Produces to `places` until the run is over.
-pub(super) async fn run(mut client: Client, places: Vec<TopicPartition>) {
+/// Produces to `tps` until the run is over.
+pub(super) async fn run(mut client: Client, tps: Vec<TopicPartition>) {
     let Some(producer_id) = new_producer(&mut client).await else { return };
     let mut sequences: BTreeMap<TopicPartition, i32> = BTreeMap::new();
     let mut next_value = 0;
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
-        let place = client.random.one(&places).clone();
+        let tp = client.random.one(&tps).clone();
         let count = 1 + client.random.below(4);
         let name = client.name;
         let values: Vec<_> = (0..count).map(|n| format!("{name}/{}", next_value + n)).collect();
         next_value += count;
-        let sequence = sequences.entry(place.clone()).or_default();
-        let Some(offset) = send(&mut client, &place, &values, (producer_id, *sequence)).await
-        else {
+
+        let sequence = sequences.entry(tp.clone()).or_default();
+        let Some(offset) = send(&mut client, &tp, &values, producer_id, *sequence).await else {
             return;
         };
         *sequence += count as i32;
+
         let mut known = client.shared.known.borrow_mut();
         for (offset, value) in (offset..).zip(&values) {
-            known.learn(&place, offset, value, "acknowledged");
+            known.learn(&tp, offset, value, "acknowledged");
         }
         drop(known);
         client.succeeded();
@@ -45,7 +46,7 @@ pub(super) async fn new_producer(client: &mut Client) -> Option<i64> {
             Ok(answer) if answer.error_code == 0 => {
                 let id = answer.producer_id;
                 if !client.shared.producer_ids.borrow_mut().insert(id) {
-                    client.shared.event_log.find(format!("the producer id {id} is used twice"));
+                    client.shared.event_log.report(format!("the producer id {id} is used twice"));
                 }
                 return Some(id);
             }
@@ -58,20 +59,23 @@ pub(super) async fn new_producer(client: &mut Client) -> Option<i64> {
 /// Sends one batch until it is acknowledged. Returns its offset, or none if the producer must give up.
 async fn send(
     client: &mut Client,
-    place: &TopicPartition,
+    tp: &TopicPartition,
     values: &[String],
-    (producer_id, sequence): (i64, i32),
+    producer_id: i64,
+    sequence: i32,
 ) -> Option<Offset> {
     // Long keys now and then, so that segments roll.
     let is_large = client.shared.site.features.large_batches && client.random.below(20) == 0;
     let key = vec![0; if is_large { 100_000 } else { 0 }];
     let now = client.clock.now();
     let records = records::write(&key, values, (producer_id, 0, sequence), false, now);
-    let outcome = client.deliver(place, records, ErrorCode::is_retriable).await;
-    let name = client.name;
-    let log = &client.shared.event_log;
-    let report = |code| {
-        log.find(format!("{name} got {code:?} for {place}, {values:?}, sequence {sequence}"))
-    };
-    outcome.map_err(report).ok()
+    match client.deliver(tp, records, ErrorCode::is_retriable).await {
+        Ok(offset) => Some(offset),
+        Err(code) => {
+            let name = client.name;
+            let text = format!("{name} got {code:?} for {tp}, {values:?}, sequence {sequence}");
+            client.shared.event_log.report(text);
+            None
+        }
+    }
 }

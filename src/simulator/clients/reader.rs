@@ -9,20 +9,22 @@ const PAUSE_MS: usize = 800;
 /// How long a fetch waits for records, in milliseconds.
 const WAIT_MS: i32 = 500;
 
-/// Reads `place` until the run is over, without open and aborted transactions if only `committed` records count.
-pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bool) {
+/// Reads `tp` until the run is over, without open and aborted transactions if only `committed`
+/// records count.
+pub(super) async fn run(mut client: Client, tp: TopicPartition, committed: bool) {
     let mut position: Offset = 0;
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
-        position = position.max(client.shared.known.borrow().deleted(&place));
-        let Ok(partition) = client.fetch_waiting(&place, position, committed, WAIT_MS).await else {
+        position = position.max(client.shared.known.borrow().deleted(&tp));
+        let Ok(partition) = client.fetch_waiting(&tp, position, committed, WAIT_MS).await else {
             // Skips the records of a lost object-store object. Those after it must be readable again.
-            position = client.shared.known.borrow().next_readable(&place, position);
+            position = client.shared.known.borrow().next_readable(&tp, position);
             continue;
         };
+
         match records::read(&partition, position) {
-            Err(error) => client.shared.event_log.find(format!("{place}@{position}: {error}")),
-            Ok((found, next)) if place.topic == LEDGER => {
+            Err(error) => client.shared.event_log.report(format!("{tp}@{position}: {error}")),
+            Ok((found, next)) if tp.topic == LEDGER => {
                 client.shared.ledger.borrow_mut().check(client.name, position..next, &found);
                 position = next;
             }
@@ -30,18 +32,20 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
                 let mut known = client.shared.known.borrow_mut();
                 for (offset, value) in &found {
                     if committed {
-                        known.learn_committed(&place, *offset, value, "consumed")
+                        known.learn_committed(&tp, *offset, value, "consumed");
                     } else {
-                        known.learn(&place, *offset, value, "consumed")
+                        known.learn(&tp, *offset, value, "consumed");
                     }
                 }
                 position = next;
             }
         }
         client.succeeded();
-        // Compaction changes what was read before, and old records of tiered topics come from remote segments.
-        let changes = place.topic == LEDGER || is_tiered(&client.shared.site, &place.topic);
-        if client.random.below(if changes { 8 } else { 50 }) == 0 {
+
+        // Start over more often where that shows something new: compaction changes what was read
+        // before, and old records of tiered topics come from remote segments.
+        let is_worth_rereading = tp.topic == LEDGER || is_tiered(&client.shared.site, &tp.topic);
+        if client.random.below(if is_worth_rereading { 8 } else { 50 }) == 0 {
             position = 0;
         }
     }

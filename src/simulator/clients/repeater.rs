@@ -27,13 +27,15 @@ pub(crate) async fn send(client: &mut Client) -> Option<Sent> {
 
 /// Sends the batches, perhaps again. Then they must get the offsets that they have.
 pub(crate) async fn deliver(client: &mut Client, Sent(batches): &Sent) {
-    let place = TopicPartition::new("apples", 0);
+    let tp = TopicPartition::new("apples", 0);
     for (value, bytes) in batches {
-        match client.deliver(&place, bytes.clone(), ErrorCode::is_retriable).await {
+        match client.deliver(&tp, bytes.clone(), ErrorCode::is_retriable).await {
             Ok(offset) => {
-                client.shared.known.borrow_mut().learn(&place, offset, value, "acknowledged")
+                client.shared.known.borrow_mut().learn(&tp, offset, value, "acknowledged")
             }
-            Err(code) => client.shared.event_log.find(format!("{value} is refused with {code:?}")),
+            Err(code) => {
+                client.shared.event_log.report(format!("{value} is refused with {code:?}"))
+            }
         }
     }
 }

@@ -27,9 +27,15 @@ pub(crate) const PLUMS: &str = "plums";
 fn topics(site: &Site) -> Vec<(&'static str, i32, i16)> {
     let pears = (PEARS, 1, if site.features.disaster { 3 } else { 2 });
     let mut topics = vec![("apples", 2, 3), pears, (INPUT, 1, 3), (OUTPUT, 1, 3)];
-    topics.extend(site.features.compaction.then_some((LEDGER, 1, 3)));
-    topics.extend(site.features.directories.then_some((PLUMS, 1, 1)));
-    topics.extend(site.features.racks.then_some((CHERRIES, 3, 4)));
+    if site.features.compaction {
+        topics.push((LEDGER, 1, 3));
+    }
+    if site.features.directories {
+        topics.push((PLUMS, 1, 1));
+    }
+    if site.features.racks {
+        topics.push((CHERRIES, 3, 4));
+    }
     topics
 }
 
@@ -41,26 +47,28 @@ pub(crate) fn is_tiered(site: &Site, topic: &str) -> bool {
 
 /// All partitions of these topics.
 pub(crate) fn partitions(site: &Site) -> Vec<TopicPartition> {
-    let of = |(topic, count, _)| (0..count).map(move |at| TopicPartition::new(topic, at));
-    topics(site).into_iter().flat_map(of).collect()
+    topics(site)
+        .into_iter()
+        .flat_map(|(topic, count, _)| {
+            (0..count).map(move |index| TopicPartition::new(topic, index))
+        })
+        .collect()
 }
 
 /// The partitions that the share group reads.
 pub(crate) fn shared_partitions(site: &Site) -> Vec<TopicPartition> {
-    let mut places = partitions(site);
-    places.retain(|place| {
-        site.features.share_group && [INPUT, OUTPUT, LEDGER].contains(&&*place.topic)
-    });
-    places
+    let mut tps = partitions(site);
+    tps.retain(|tp| site.features.share_group && [INPUT, OUTPUT, LEDGER].contains(&&*tp.topic));
+    tps
 }
 
 /// Creates the topics and makes the settings. Retries until all are there.
 pub(crate) async fn set_up(shared: &Shared, seed: u64) {
     let mut client = Client::new("setup", seed, shared);
     shared.progress.borrow_mut().clear();
-    for topic in topics(&shared.site) {
-        let request = creation(&mut client, topic);
-        insist(&mut client, &request).await;
+    for (topic, count, replicas) in topics(&shared.site) {
+        let request = creation_request(&mut client, topic, count, replicas);
+        create_until_done(&mut client, &request).await;
     }
     if shared.site.features.share_group {
         let settings =
@@ -75,7 +83,7 @@ pub(crate) async fn set_up(shared: &Shared, seed: u64) {
 }
 
 /// Asks for a topic until it is there.
-pub(crate) async fn insist(client: &mut Client, request: &CreateTopicsRequest) {
+pub(crate) async fn create_until_done(client: &mut Client, request: &CreateTopicsRequest) {
     loop {
         let answer = client.cluster.ask(request).await;
         let code = answer.map_or(-1, |answer| answer.topics[0].error_code);
@@ -86,10 +94,8 @@ pub(crate) async fn insist(client: &mut Client, request: &CreateTopicsRequest) {
     }
 }
 
-fn creation(
-    client: &mut Client,
-    (topic, count, replicas): (&str, i32, i16),
-) -> CreateTopicsRequest {
+/// Draws the settings of a topic, as far as they vary between runs.
+fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'static str)> {
     let settings: &[_] = match topic {
         LEDGER if client.shared.site.features.tombstones => &[
             ("cleanup.policy", "compact"),
@@ -105,12 +111,11 @@ fn creation(
         _ => &[],
     };
     let mut settings = settings.to_vec();
-    let mode = if topic == LEDGER && !settings.contains(&("segment.ms", "12000")) {
-        "last"
-    } else {
-        "bytes"
-    };
-    settings.extend(client.shared.site.features.tables.then_some(("iceberg.mode", mode)));
+
+    if client.shared.site.features.tables {
+        let keeps_last_values = topic == LEDGER && !settings.contains(&("segment.ms", "12000"));
+        settings.push(("iceberg.mode", if keeps_last_values { "last" } else { "bytes" }));
+    }
     if is_tiered(&client.shared.site, topic) {
         // With retention by time even the active segment is rolled, so the local log is often empty.
         let local =
@@ -123,6 +128,17 @@ fn creation(
     {
         settings.push(("diskless.enable", "true"));
     }
+    settings
+}
+
+/// The request that creates a topic with `count` partitions of `replicas` replicas.
+fn creation_request(
+    client: &mut Client,
+    topic: &str,
+    count: i32,
+    replicas: i16,
+) -> CreateTopicsRequest {
+    let settings = draw_settings(client, topic);
     let mut request = create(topic, count, &settings);
     let created = &mut request.topics[0];
     created.replication_factor = if client.shared.site.features.single_node { 1 } else { replicas };
@@ -143,7 +159,8 @@ pub(crate) async fn set(
     name: &str,
     settings: &[(&str, &str)],
 ) {
-    let change = settings::change(kind.0, name, settings.iter().map(|(key, it)| (*key, Some(*it))));
+    let change =
+        settings::change(kind.0, name, settings.iter().map(|(key, value)| (*key, Some(*value))));
     let request = settings::alter_request(vec![change]);
     while client.cluster.call(&request).await.is_err() {
         client.pause(200).await;

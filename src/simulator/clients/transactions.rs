@@ -39,21 +39,21 @@ pub(super) async fn write(
     topic: &str,
     batch: Bytes,
 ) -> Result<Offset, ClientError> {
-    let place = TopicPartition::new(topic, 0);
+    let tp = TopicPartition::new(topic, 0);
     let mut request = produce(topic, 0, batch);
     request.transactional_id = Some(client.name.to_owned());
     retry(client, async |client| {
-        let answer = client.ask_leader(&place, &request, PRODUCE).await?;
-        let told = &answer.responses[0].partition_responses[0];
-        ClientError::check(told.error_code, None)
-            .inspect_err(|_| client.cluster.forget_leader(&place))?;
-        Ok(told.base_offset)
+        let answer = client.ask_leader(&tp, &request, PRODUCE).await?;
+        let partition = &answer.responses[0].partition_responses[0];
+        ClientError::check(partition.error_code, None)
+            .inspect_err(|_| client.cluster.forget_leader(&tp))?;
+        Ok(partition.base_offset)
     })
     .await
 }
 
 /// The request that commits or aborts a transaction.
-pub(super) fn ending(client: &Client, producer: Producer, committed: bool) -> EndTxnRequest {
+pub(super) fn end_request(client: &Client, producer: Producer, committed: bool) -> EndTxnRequest {
     EndTxnRequest {
         transactional_id: client.name.to_owned(),
         producer_id: producer.0,
@@ -86,7 +86,8 @@ pub(super) async fn ask<R: Request>(
     client.ask_coordinator(kind, client.name, request, version).await
 }
 
-/// Retries an attempt while its error is transient. Sometimes the client gives up early.
+/// Repeats `attempt` while its error is transient. In a quarter of the calls the client tries only
+/// once.
 pub(super) async fn retry<T>(
     client: &mut Client,
     mut attempt: impl AsyncFnMut(&mut Client) -> Result<T, ClientError>,

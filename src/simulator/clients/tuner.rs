@@ -18,7 +18,7 @@ const MONTH_MS: &str = "2592000000";
 /// The name of a setting, and the values to choose from.
 type Choice = (&'static str, &'static [&'static str]);
 
-const OF_TOPICS: &[Choice] = &[
+const TOPIC_SETTINGS: &[Choice] = &[
     ("compression.type", &["lz4", "snappy", "uncompressed"]),
     ("flush.messages", &["1"]),
     ("index.interval.bytes", &["64", "100000"]),
@@ -27,9 +27,9 @@ const OF_TOPICS: &[Choice] = &[
     ("segment.bytes", &["1048576", "4194304"]),
     ("segment.ms", &["2000", "8000"]),
 ];
-const OF_TIERED_TOPICS: &[Choice] =
+const TIERED_TOPIC_SETTINGS: &[Choice] =
     &[("local.retention.bytes", &["1", "100000"]), ("local.retention.ms", &["2000", "4000"])];
-const OF_BROKERS: &[Choice] = &[
+const BROKER_SETTINGS: &[Choice] = &[
     ("follower.fetch.last.tiered.offset.enable", &["true", "false"]),
     ("log.cleaner.threads", &["1", "2"]),
     ("log.retention.ms", &[MONTH_MS]),
@@ -42,6 +42,7 @@ const OF_BROKERS: &[Choice] = &[
 /// The values that a setting may have. None stands for no value.
 #[derive(Default)]
 struct Values {
+    /// The value of the last change that was acknowledged; `None` before the first.
     acknowledged: Option<Option<&'static str>>,
     /// The values of requests without a clear response, which may take effect at any later time.
     unanswered: Vec<Option<&'static str>>,
@@ -54,12 +55,14 @@ pub(crate) struct Changes(BTreeMap<(ResourceType, String, &'static str), Values>
 impl Changes {
     /// Describes a setting of `image` that has none of the values that it may have.
     pub(crate) fn find_wrong(&self, image: &Image) -> Option<String> {
-        self.0.iter().find_map(|((kind, name, key), values)| {
-            let found = image.configs.value(*kind, name, key);
-            let wanted = values.acknowledged?;
-            (found != wanted && !values.unanswered.contains(&found))
-                .then(|| format!("{key} of {name:?} is {found:?}, and was set to {wanted:?}"))
-        })
+        for ((kind, name, key), values) in &self.0 {
+            let Some(wanted) = values.acknowledged else { continue };
+            let actual = image.configs.value(*kind, name, key);
+            if actual != wanted && !values.unanswered.contains(&actual) {
+                return Some(format!("{key} of {name:?} is {actual:?}, and was set to {wanted:?}"));
+            }
+        }
+        None
     }
 }
 
@@ -68,20 +71,23 @@ pub(super) async fn run(mut client: Client) {
     while !client.is_over() {
         let node = 1 + client.random.below(NODES as usize) as NodeId;
         let (kind, name, (key, values)) = choose(&mut client, node);
-        let value = (client.random.below(4) > 0).then(|| *client.random.one(values));
+        let deletes = client.random.below(4) == 0;
+        let value = if deletes { None } else { Some(*client.random.one(values)) };
         let request = alter_request(vec![change(kind.0, &name, [(key, value)])]);
+
         if let Ok(connection) = client.shared.connect(node, TIME_LIMIT_MS).await {
             let answer = connection.send(&request, 1).await;
             let code = answer.map(|answer| answer.responses[0].error_code).ok();
             client.shared.event_log.note(format!("{key} of {name:?} becomes {value:?}: {code:?}"));
+
             let mut changes = client.shared.changes.borrow_mut();
-            let known = changes.0.entry((kind, name, key)).or_default();
+            let allowed = changes.0.entry((kind, name, key)).or_default();
             if code == Some(0) {
-                known.acknowledged = Some(value);
+                allowed.acknowledged = Some(value);
                 client.shared.event_log.count(Event::Setting, 1);
                 client.succeeded();
             } else {
-                known.unanswered.push(value);
+                allowed.unanswered.push(value);
             }
         }
         client.pause(PAUSE_MS).await;
@@ -93,15 +99,17 @@ fn choose(client: &mut Client, node: NodeId) -> (ResourceType, String, Choice) {
     let site = &client.shared.site;
     let random = &mut client.random;
     let mut names = vec!["apples", PEARS, INPUT, OUTPUT];
-    names.extend(site.features.compaction.then_some(LEDGER));
+    if site.features.compaction {
+        names.push(LEDGER);
+    }
     let topic = *random.one(&names);
     let (kind, name, choices) = match random.below(6) {
-        0 => (ResourceType::BROKER, String::new(), OF_BROKERS),
-        1 => (ResourceType::BROKER, node.to_string(), OF_BROKERS),
+        0 => (ResourceType::BROKER, String::new(), BROKER_SETTINGS),
+        1 => (ResourceType::BROKER, node.to_string(), BROKER_SETTINGS),
         2 | 3 if topics::is_tiered(site, topic) => {
-            (ResourceType::TOPIC, topic.to_owned(), OF_TIERED_TOPICS)
+            (ResourceType::TOPIC, topic.to_owned(), TIERED_TOPIC_SETTINGS)
         }
-        _ => (ResourceType::TOPIC, topic.to_owned(), OF_TOPICS),
+        _ => (ResourceType::TOPIC, topic.to_owned(), TOPIC_SETTINGS),
     };
     (kind, name, *random.one(choices))
 }

@@ -47,7 +47,7 @@ const REJECT: i8 = 3;
 
 struct Worker {
     client: Client,
-    places: Vec<TopicPartition>,
+    tps: Vec<TopicPartition>,
     member_epoch: i32,
     is_assigned: bool,
     /// The epoch of the next request to each node with which it has a session.
@@ -56,9 +56,9 @@ struct Worker {
 
 /// Works until the group has nothing left to do at the end of the run.
 pub(super) async fn run(client: Client) {
-    let places = topics::shared_partitions(&client.shared.site);
+    let tps = topics::shared_partitions(&client.shared.site);
     let sessions = BTreeMap::new();
-    let mut worker = Worker { client, places, member_epoch: 0, is_assigned: false, sessions };
+    let mut worker = Worker { client, tps, member_epoch: 0, is_assigned: false, sessions };
     let mut next_heartbeat = Instant::now();
     while !worker.client.shared.is_drained.get() {
         let is_hurried = worker.client.is_over();
@@ -68,11 +68,12 @@ pub(super) async fn run(client: Client) {
             let _ = worker.heartbeat().await;
             next_heartbeat = Instant::now() + HEARTBEAT;
         }
-        let place = worker.client.random.one(&worker.places).clone();
-        if worker.is_assigned && worker.work(&place).await.is_ok() {
-            worker.client.succeeded()
+
+        let tp = worker.client.random.one(&worker.tps).clone();
+        if worker.is_assigned && worker.work(&tp).await.is_ok() {
+            worker.client.succeeded();
         } else {
-            worker.client.cluster.forget_leader(&place)
+            worker.client.cluster.forget_leader(&tp);
         }
     }
 }
@@ -80,7 +81,7 @@ pub(super) async fn run(client: Client) {
 impl Worker {
     /// Joins the share group or stays in it, and records the group's start offsets.
     async fn heartbeat(&mut self) -> Result<(), ClientError> {
-        let topics = self.places.iter().map(|place| place.topic.clone());
+        let topics = self.tps.iter().map(|tp| tp.topic.clone());
         let request = ShareGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.client.name.to_owned(),
@@ -99,7 +100,8 @@ impl Worker {
             return Err(error);
         }
         self.member_epoch = answer.member_epoch;
-        self.is_assigned |= answer.assignment.is_some_and(|one| !one.topic_partitions.is_empty());
+        self.is_assigned |=
+            answer.assignment.is_some_and(|assignment| !assignment.topic_partitions.is_empty());
 
         let group = DescribeShareGroupOffsetsRequestGroup {
             group_id: GROUP.to_owned(),
@@ -112,38 +114,42 @@ impl Worker {
             self.client.ask_coordinator(CoordinatorKind::Group, GROUP, &request, 1).await?;
         let mut deliveries = self.client.shared.deliveries.borrow_mut();
         for topic in answer.groups.iter().flat_map(|group| &group.topics) {
-            for partition in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                let place = TopicPartition::new(&*topic.topic_name, partition.partition_index);
-                deliveries.note_start(&place, partition.start_offset);
+            for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
+                let tp = TopicPartition::new(&*topic.topic_name, partition.partition_index);
+                deliveries.note_start(&tp, partition.start_offset);
             }
         }
         Ok(())
     }
 
     /// Fetches records of one partition, and acknowledges them.
-    async fn work(&mut self, place: &TopicPartition) -> Result<(), ClientError> {
-        let node = self.client.cluster.find_leader(place).await?;
+    async fn work(&mut self, tp: &TopicPartition) -> Result<(), ClientError> {
+        let node = self.client.cluster.find_leader(tp).await?;
         let connection = self.client.cluster.node(node).await?;
-        let fetch = self.client.shared.deliveries.borrow_mut().begin(place, node);
+        let fetch = self.client.shared.deliveries.borrow_mut().begin(tp, node);
         let Some(partition) = self.fetch(&connection, &fetch).await? else { return Ok(()) };
         let batches = self.process(&fetch, &partition);
         if batches.is_empty() {
             return Ok(());
         }
+
+        // Rarely the member never acknowledges, or only after its locks have expired.
         match self.client.random.below(60) {
             0 | 1 => return Ok(()),
             2 => tokio::time::sleep(Duration::from_millis(LOCK_MS + 100)).await,
             _ => self.client.pause(100).await,
         }
         let result = self.acknowledge(&connection, &fetch, &batches).await;
-        if code_of(&result) == Some(ErrorCode::InvalidRecordState) {
+        // This error says that the member had lost its locks, so nothing has taken effect.
+        if api_error_code(&result) == Some(ErrorCode::InvalidRecordState) {
             return result;
         }
+
         let mut deliveries = self.client.shared.deliveries.borrow_mut();
         for batch in &batches {
             for (offset, kind) in (batch.first_offset..).zip(&batch.acknowledge_types) {
                 if [ACCEPT, REJECT].contains(kind) {
-                    deliveries.finish(place, offset);
+                    deliveries.finish(tp, offset);
                 }
                 if *kind == ACCEPT && result.is_ok() {
                     deliveries.confirm(&fetch, offset);
@@ -153,8 +159,8 @@ impl Worker {
         result
     }
 
-    fn topic_id(&self, place: &TopicPartition) -> Uuid {
-        self.client.cluster.topic_id(&place.topic).unwrap_or(Uuid::ZERO)
+    fn topic_id(&self, tp: &TopicPartition) -> Uuid {
+        self.client.cluster.topic_id(&tp.topic).unwrap_or(Uuid::ZERO)
     }
 
     /// Sends a ShareFetch, and returns the partition's part of the response; none if the response has no such part.
@@ -163,15 +169,17 @@ impl Worker {
         connection: &Connection,
         fetch: &Fetch,
     ) -> Result<Option<PartitionData>, ClientError> {
+        // The session is put back only after a good response; otherwise the next fetch opens a new
+        // one.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
-        let others = self.places.iter().filter(|other| epoch > 0 && **other != fetch.place);
+        let others = self.tps.iter().filter(|other| epoch > 0 && **other != fetch.tp);
         let forgotten = others.map(|other| ForgottenTopic {
             topic_id: self.topic_id(other),
             partitions: vec![0],
             ..Default::default()
         });
         let topic = FetchTopic {
-            topic_id: self.topic_id(&fetch.place),
+            topic_id: self.topic_id(&fetch.tp),
             partitions: vec![FetchPartition::default()],
             ..Default::default()
         };
@@ -188,35 +196,42 @@ impl Worker {
             share_acquire_mode: self.client.random.below(2) as i8,
             ..Default::default()
         };
+
         let answer = connection.send(&request, VERSION).await;
         let mut deliveries = self.client.shared.deliveries.borrow_mut();
         let mut answer = answer.inspect_err(|_| deliveries.miss(fetch))?;
         ClientError::check(answer.error_code, None)?;
         self.sessions.insert(fetch.node, epoch + 1);
         let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
-        let result = ClientError::check(partition.as_ref().map_or(0, |one| one.error_code), None);
-        if code_of(&result) == Some(ErrorCode::KafkaStorageError) {
+        let result = ClientError::check(
+            partition.as_ref().map_or(0, |partition| partition.error_code),
+            None,
+        );
+        if api_error_code(&result) == Some(ErrorCode::KafkaStorageError) {
             deliveries.miss(fetch);
         }
         result.map(|()| partition)
     }
 
-    /// Notes the records that the member has acquired, and decides about each.
+    /// Notes and checks the records that the member has acquired, and draws how it acknowledges
+    /// each.
     fn process(&mut self, fetch: &Fetch, partition: &PartitionData) -> Vec<AcknowledgementBatch> {
-        let (Client { name, random, shared, .. }, place) = (&mut self.client, &fetch.place);
+        let Client { name, random, shared, .. } = &mut self.client;
+        let tp = &fetch.tp;
         // The broker itself must leave out aborted records.
-        let found = match records::parse(&partition.records, Vec::new(), 0) {
-            Ok((found, _)) => BTreeMap::from_iter(found),
+        let values = match records::parse(&partition.records, Vec::new(), 0) {
+            Ok((values, _)) => BTreeMap::from_iter(values),
             Err(error) => {
-                shared.event_log.find(format!("{name} gets damaged records of {place}: {error}"));
+                shared.event_log.report(format!("{name} gets damaged records of {tp}: {error}"));
                 return Vec::new();
             }
         };
+
         let mut decide = |offset: Offset, count: i16| {
-            let Some(value) = found.get(&offset) else { return GAP };
-            match &*place.topic {
-                LEDGER => shared.ledger.borrow_mut().see(name, offset, value),
-                _ => shared.known.borrow_mut().learn_committed(place, offset, value, "delivered"),
+            let Some(value) = values.get(&offset) else { return GAP };
+            match &*tp.topic {
+                LEDGER => shared.ledger.borrow_mut().check_record(name, offset, value),
+                _ => shared.known.borrow_mut().learn_committed(tp, offset, value, "delivered"),
             }
             shared.deliveries.borrow_mut().deliver(fetch, offset, count);
             match random.below(40) {
@@ -226,6 +241,7 @@ impl Worker {
                 _ => ACCEPT,
             }
         };
+
         let batches = partition.acquired_records.iter().map(|range| AcknowledgementBatch {
             first_offset: range.first_offset,
             last_offset: range.last_offset,
@@ -237,6 +253,7 @@ impl Worker {
         batches.collect()
     }
 
+    /// Sends a ShareAcknowledge for the partition of `fetch`, within the session with its node.
     async fn acknowledge(
         &mut self,
         connection: &Connection,
@@ -249,7 +266,7 @@ impl Worker {
             ..Default::default()
         };
         let topic = AcknowledgeTopic {
-            topic_id: self.topic_id(&fetch.place),
+            topic_id: self.topic_id(&fetch.tp),
             partitions: vec![partition],
             ..Default::default()
         };
@@ -260,6 +277,7 @@ impl Worker {
             topics: vec![topic],
             ..Default::default()
         };
+
         let answer = connection.send(&request, VERSION).await?;
         ClientError::check(answer.error_code, None)?;
         self.sessions.insert(fetch.node, epoch + 1);
@@ -268,7 +286,7 @@ impl Worker {
 }
 
 /// The error with which a node has answered.
-fn code_of(result: &Result<(), ClientError>) -> Option<ErrorCode> {
+fn api_error_code(result: &Result<(), ClientError>) -> Option<ErrorCode> {
     match result {
         Err(ClientError::Api(error)) => Some(error.code),
         _ => None,

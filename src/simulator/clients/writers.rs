@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::transactions::{self, Producer};
 use super::{Client, Shared, records};
-use crate::regions::book::{Batch, Book, Fate, Place};
+use crate::regions::book::{Batch, BatchPosition, Book, Fate};
 use crate::regions::{PARTITIONS, TOPIC};
 use vltava_client::ClientError;
 use vltava_protocol::error::ErrorCode;
@@ -43,12 +43,13 @@ pub(crate) fn start(
     ]
 }
 
-/// Sends one record without idempotence, once. Returns the answer's code, if there is an answer.
+/// Tries once to write a record without idempotence to a topic that should refuse it. Returns the
+/// response's code, if there is a response.
 pub(crate) async fn intrude(client: &mut Client, value: String) -> Option<ErrorCode> {
-    let place = any_place(client);
+    let tp = random_partition(client);
     let batch = records::write(&[], [value], (-1, -1, -1), false, client.clock.now());
-    client.cluster.forget_leader(&place);
-    Some(client.produce(&place, batch).await?.err().unwrap_or(ErrorCode::None))
+    client.cluster.forget_leader(&tp);
+    Some(client.produce(&tp, batch).await?.err().unwrap_or(ErrorCode::None))
 }
 
 /// Sends a batch without idempotence, once. Returns its offset if it is acknowledged.
@@ -58,14 +59,14 @@ pub(crate) async fn append(
     partition: PartitionId,
     batch: Batch,
 ) -> Option<Offset> {
-    let place = TopicPartition::new(TOPIC, partition);
-    client.cluster.forget_leader(&place);
-    let offset = client.produce(&place, batch.bytes(-1, -1, false)).await?.ok()?;
+    let tp = TopicPartition::new(TOPIC, partition);
+    client.cluster.forget_leader(&tp);
+    let offset = client.produce(&tp, batch.bytes(-1, -1, false)).await?.ok()?;
     book.borrow_mut().enter((partition, offset), batch, Fate::Visible, Instant::now());
     Some(offset)
 }
 
-fn any_place(client: &mut Client) -> TopicPartition {
+fn random_partition(client: &mut Client) -> TopicPartition {
     TopicPartition::new(TOPIC, client.random.below(PARTITIONS as usize) as PartitionId)
 }
 
@@ -74,18 +75,19 @@ async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
     let mut epoch = 0;
     let mut sequences = [0; PARTITIONS as usize];
     while !client.is_over() {
-        let place = any_place(&mut client);
+        let tp = random_partition(&mut client);
         let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
-        let sequence = &mut sequences[place.partition as usize];
-        let Some(offset) = send(&mut client, &place, &batch, (epoch, *sequence)).await else {
+        let sequence = &mut sequences[tp.partition as usize];
+        let Some(offset) = send(&mut client, &tp, &batch, epoch, *sequence).await else {
             return;
         };
         *sequence += batch.values.len() as i32;
-        book.borrow_mut().enter((place.partition, offset), batch, Fate::Visible, Instant::now());
+        book.borrow_mut().enter((tp.partition, offset), batch, Fate::Visible, Instant::now());
         client.succeeded();
+
         if client.random.below(40) == 0 {
             // Bumps the epoch, as producers do after some errors (KIP-360). It must not fence the other cluster's.
-            epoch = epoch + 1;
+            epoch += 1;
             sequences = [0; PARTITIONS as usize];
         }
         client.pause(PAUSE_MS).await;
@@ -95,18 +97,22 @@ async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
 /// Sends one batch until it is acknowledged. Returns its offset, or none after reporting a violation.
 async fn send(
     client: &mut Client,
-    place: &TopicPartition,
+    tp: &TopicPartition,
     batch: &Batch,
-    (epoch, sequence): (i16, i32),
+    epoch: i16,
+    sequence: i32,
 ) -> Option<Offset> {
     // The leader may not have heard yet that the mirror is stopped.
     let is_transient = |code: ErrorCode| code.is_retriable() || code == ErrorCode::PolicyViolation;
-    let outcome = client.deliver(place, batch.bytes(epoch, sequence, false), is_transient).await;
-    let log = &client.shared.event_log;
-    let report = |code| {
-        log.find(format!("a producer got {code:?} for {place}, epoch {epoch}, sequence {sequence}"))
-    };
-    outcome.map_err(report).ok()
+    match client.deliver(tp, batch.bytes(epoch, sequence, false), is_transient).await {
+        Ok(offset) => Some(offset),
+        Err(code) => {
+            let text =
+                format!("a producer got {code:?} for {tp}, epoch {epoch}, sequence {sequence}");
+            client.shared.event_log.report(text);
+            None
+        }
+    }
 }
 
 /// Writes to the first partition in transactions. None stays open unless the task is aborted.
@@ -129,20 +135,21 @@ async fn transact(mut client: Client, book: Rc<RefCell<Book>>) {
 /// Runs one transaction. Returns the producer id and epoch for the next one.
 async fn transaction(
     client: &mut Client,
-    (id, epoch): Producer,
+    producer: Producer,
     book: &RefCell<Book>,
 ) -> Result<Producer, ClientError> {
-    let mut places = Vec::new();
+    let (id, epoch) = producer;
+    let mut positions = Vec::new();
     let mut sequence = 0;
     for _ in 0..=client.random.below(2) {
         let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
         let count = batch.values.len() as i32;
-        places.push(add(client, book, batch, (epoch, sequence)).await?);
+        positions.push(add(client, book, batch, epoch, sequence).await?);
         sequence += count;
         client.pause(OPEN_MS).await;
     }
     let commits = client.random.below(3) > 0;
-    end(client, book, (id, epoch), &places, commits).await
+    end(client, book, producer, &positions, commits).await
 }
 
 /// Writes a batch in a transaction.
@@ -150,28 +157,30 @@ async fn add(
     client: &mut Client,
     book: &RefCell<Book>,
     batch: Batch,
-    (epoch, sequence): (i16, i32),
-) -> Result<Place, ClientError> {
+    epoch: i16,
+    sequence: i32,
+) -> Result<BatchPosition, ClientError> {
     let offset = transactions::write(client, TOPIC, batch.bytes(epoch, sequence, true)).await?;
     book.borrow_mut().enter((0, offset), batch, Fate::Hidden, Instant::now());
     Ok((0, offset))
 }
 
-/// Ends the transaction that wrote the batches at `places`. Returns the producer id and epoch for the next one.
+/// Ends the transaction that wrote the batches at `positions`. Returns the producer id and epoch
+/// for the next one.
 async fn end(
     client: &mut Client,
     book: &RefCell<Book>,
     producer: Producer,
-    places: &[Place],
+    positions: &[BatchPosition],
     commits: bool,
 ) -> Result<Producer, ClientError> {
     if commits {
-        book.borrow_mut().decide(places, Fate::Unknown);
+        book.borrow_mut().decide(positions, Fate::Unknown);
     }
-    let request = transactions::ending(client, producer, commits);
+    let request = transactions::end_request(client, producer, commits);
     let next = transactions::end(client, &request).await?;
     if commits {
-        book.borrow_mut().decide(places, Fate::Visible);
+        book.borrow_mut().decide(positions, Fate::Visible);
     }
     Ok(next)
 }
@@ -181,7 +190,7 @@ pub(crate) struct Teller {
     client: Client,
     book: Rc<RefCell<Book>>,
     /// The producer and the batch of the open transaction.
-    open: Option<(Producer, Place)>,
+    open: Option<(Producer, BatchPosition)>,
 }
 
 impl Teller {
@@ -189,19 +198,20 @@ impl Teller {
         Self { client: Client::new(NAMES[1], seed, shared), book: book.clone(), open: None }
     }
 
-    /// Begins a transaction with one record, whose key no other has. This aborts one that is still open.
+    /// Begins a transaction with one record, whose key no other record has. This aborts a
+    /// transaction that is still open.
     pub(crate) async fn write(&mut self) -> Result<(), ClientError> {
         let (id, epoch) = transactions::begin(&mut self.client).await?;
         let batch = self.book.borrow_mut().draft_with_own_key(id);
-        let place = add(&mut self.client, &self.book, batch, (epoch, 0)).await?;
-        self.open = Some(((id, epoch), place));
+        let position = add(&mut self.client, &self.book, batch, epoch, 0).await?;
+        self.open = Some(((id, epoch), position));
         Ok(())
     }
 
     /// Commits or aborts the transaction. If that fails, the next transaction or the timeout ends it.
     pub(crate) async fn end(&mut self, commits: bool) {
-        if let Some((producer, place)) = self.open.take() {
-            let _ = end(&mut self.client, &self.book, producer, &[place], commits).await;
+        if let Some((producer, position)) = self.open.take() {
+            let _ = end(&mut self.client, &self.book, producer, &[position], commits).await;
         }
     }
 }

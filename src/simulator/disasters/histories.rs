@@ -1,4 +1,5 @@
-//! Disasters in which controllers tell another history than the one that the brokers' logs belong to.
+//! Disasters in which the controllers have another history of the metadata than the one that the
+//! brokers' logs belong to.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use super::census::files_below;
 use super::{BROKERS, Disaster, TOPIC, WRITERS};
 use crate::clients::{CLIENTS, topics};
 use crate::counts::Event;
-use crate::home::{DISKS, Home, METADATA, Voters};
+use crate::home::{DISKS, METADATA, Machine, Voters};
 use crate::metadata::Metadata;
 use crate::operator::{copy_directory, with_directories};
 use crate::world::World;
@@ -19,8 +20,8 @@ use vltava_node::recover::{Plan, Request, Survivor, rejoin};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
 
-/// How long nodes get to believe false metadata. They may well refuse it.
-const TEMPTATION: Duration = Duration::from_secs(4);
+/// How long nodes are exposed to false metadata. They may well refuse it.
+const EXPOSURE: Duration = Duration::from_secs(4);
 /// The metadata log in its directory.
 const METADATA_LOG: &str = "/meta/__cluster_metadata-0";
 
@@ -30,14 +31,16 @@ impl Disaster {
         Some(self.world.metadata.newest()?.topics.by_name(TOPIC)?.id)
     }
 
+    /// The controllers, in a random order.
     fn controllers(&mut self) -> Vec<usize> {
-        let mut nodes = self.shuffled(self.world.homes.len());
-        nodes.retain(|node| self.world.homes[*node].is_controller());
+        let mut nodes = self.shuffled(self.world.machines.len());
+        nodes.retain(|node| self.world.machines[*node].is_controller());
         nodes
     }
 
-    /// A majority of the controllers, or all of them if brokers have further copies of the metadata.
-    fn victims(&mut self) -> Vec<usize> {
+    /// Picks the controllers that the disaster hits: a majority, or perhaps all of them if separate
+    /// brokers have further copies of the metadata.
+    fn pick_victims(&mut self) -> Vec<usize> {
         let mut nodes = self.controllers();
         if self.world.site.features.separate_controllers == 0 || self.one_in(2) {
             nodes.truncate(2);
@@ -45,15 +48,16 @@ impl Disaster {
         nodes
     }
 
+    /// Copies the files of each machine, as a kill would leave them.
     fn copy_disks(&self) -> Vec<MemoryFiles> {
-        self.world.homes.iter().map(|home| home.files().after_kill()).collect()
+        self.world.machines.iter().map(|machine| machine.files().after_kill()).collect()
     }
 
     /// Kills a node, and gives it the metadata directory of `copy`.
     fn put_metadata(&mut self, node: usize, copy: &MemoryFiles) {
-        let home = &mut self.world.homes[node];
-        let files = with_directories(home.files(), copy, &[METADATA]);
-        home.put_back(&self.world.network, &files.expect("memory can be copied"));
+        let machine = &mut self.world.machines[node];
+        let files = with_directories(machine.files(), copy, &[METADATA]);
+        machine.put_back(&self.world.network, &files.expect("memory can be copied"));
     }
 
     /// Suspends the checks that assume one history, and keeps the clients away from the false one.
@@ -65,7 +69,9 @@ impl Disaster {
     fn cut_clients_off(&self) {
         let clients = self.world.site.ip_of(CLIENTS);
         let cut = Link { is_cut: true, ..Link::default() };
-        self.world.homes.iter().for_each(|home| self.world.network.set_link(clients, home.ip, cut));
+        for machine in &self.world.machines {
+            self.world.network.set_link(clients, machine.ip, cut);
+        }
     }
 
     /// Starts all nodes, and resumes the checks. The partitions' committed records and leaders stay known.
@@ -76,140 +82,178 @@ impl Disaster {
         self.world.network.repair();
         let gap_ms = *self.world.random.one(&[1, 3_000]);
         self.start_all(gap_ms).await;
-        self.gather().await
+        self.recover_fully().await
     }
 
-    /// Most controllers lose their disks, and are formatted as on their first day.
+    /// Most controllers lose their disks, and are formatted as for a new cluster. Usually they then
+    /// start and elect a leader. In the end the operator recovers the metadata from the other
+    /// nodes.
     pub(super) async fn erase_controllers(&mut self) -> Option<()> {
         let restarts = self.world.random.below(2);
         self.roll(restarts).await?;
         self.world.pause(3_000).await;
-        let victims = self.victims();
+
+        let victims = self.pick_victims();
         let disks = if self.one_in(3) { &[] } else { self.world.site.disks() };
         self.leave_history();
         for node in &victims {
-            let home = &mut self.world.homes[*node];
-            let lost = [if home.is_broker() { disks } else { &[] }, &[METADATA]].concat();
-            self.world.event_log.note(format!("node {} loses {lost:?}, and is formatted", home.id));
-            home.found_again(&self.world.network, &lost);
+            let machine = &mut self.world.machines[*node];
+            let lost = [if machine.is_broker() { disks } else { &[] }, &[METADATA]].concat();
+            self.world
+                .event_log
+                .note(format!("node {} loses {lost:?}, and is formatted", machine.id));
+            machine.wipe_as_new_cluster(&self.world.network, &lost);
         }
+
         let survivors = self.others(&victims);
         if self.one_in(4) {
             // The operator knows of the loss, and starts no empty controller. The survivors serve on.
             self.world.network.repair();
             self.world.pause(6_000).await;
         } else {
-            self.tempt(&victims, &survivors).await?;
+            self.expose_to_false_quorum(&victims, &survivors).await?;
         }
         self.recover(&survivors).await
     }
 
-    /// Most controllers, or all nodes, get earlier copies of their metadata. Leaders have changed since.
+    /// Most controllers, or all nodes, start on earlier copies of their metadata, although leaders
+    /// have changed since. Then the operator recovers the metadata.
     pub(super) async fn start_old_controllers(&mut self) -> Option<()> {
         let copies = self.copy_disks();
         let restarts = 1 + self.world.random.below(2);
         self.roll(restarts).await?;
+
         // Applications create internal topics, which the old copies may lack.
         let is_all_old = !self.has_applications && self.one_in(3);
-        let victims = if is_all_old { self.others(&[]) } else { self.victims() };
+        let victims = if is_all_old { self.others(&[]) } else { self.pick_victims() };
         self.leave_history();
         for node in &victims {
-            self.note(format!("node {} gets its old metadata", self.world.homes[*node].id));
+            self.note(format!("node {} gets its old metadata", self.world.machines[*node].id));
             self.put_metadata(*node, &copies[*node]);
         }
+
         if is_all_old {
             self.start_all(1).await;
-            self.world.pass(2 * TEMPTATION).await;
+            self.world.run_for(2 * EXPOSURE).await;
             self.end_all().await;
             return self.recover(&victims).await;
         }
+
         let survivors = self.others(&victims);
-        self.tempt(&victims, &survivors).await?;
+        self.expose_to_false_quorum(&victims, &survivors).await?;
         self.recover(&survivors).await
     }
 
-    /// The victims elect one of themselves. The other nodes meet them, and restart.
-    async fn tempt(&mut self, victims: &[usize], survivors: &[usize]) -> Option<()> {
-        let id = self.topic_id();
+    /// Lets the `victims` elect a leader among themselves, and then lets the `survivors` meet that
+    /// false quorum and restart. Checks that each survivor still has its copy of the true metadata.
+    async fn expose_to_false_quorum(
+        &mut self,
+        victims: &[usize],
+        survivors: &[usize],
+    ) -> Option<()> {
+        let topic_id = self.topic_id();
         let were_down = self.one_in(2);
         for node in survivors {
             if were_down {
                 self.world.kill_node(*node);
-            } else if self.world.homes[*node].is_controller() {
-                // It would win the election.
+            } else if self.world.machines[*node].is_controller() {
+                // A surviving controller would win the election.
                 self.world.isolate(*node);
                 self.cut_clients_off();
             }
         }
-        let has_leader =
-            |world: &World| victims.iter().any(|node| world.homes[*node].role() == Some("leader"));
+
+        let has_leader = |world: &World| {
+            victims.iter().any(|node| world.machines[*node].role() == Some("leader"))
+        };
         // Each start raises the epoch, which so ends below, at or above the true one.
         for _ in 0..=self.world.random.below(4) {
-            victims.iter().for_each(|node| self.world.kill_node(*node));
-            victims.iter().for_each(|node| self.world.start(*node));
-            self.wait(2 * TEMPTATION, has_leader).await;
+            for node in victims {
+                self.world.kill_node(*node);
+            }
+            for node in victims {
+                self.world.start(*node);
+            }
+            self.wait(2 * EXPOSURE, has_leader).await;
             self.world.pause(1_000).await;
         }
+
         self.world.network.repair();
         self.cut_clients_off();
         for _ in 0..2 {
             self.start_all(1).await;
-            self.world.pass(TEMPTATION).await;
+            self.world.run_for(EXPOSURE).await;
             for node in survivors {
                 self.end(*node).await;
             }
         }
-        for home in survivors.iter().map(|node| &self.world.homes[*node]) {
-            if !id.is_some_and(|id| knows_topic(home, id)) {
+
+        for machine in survivors.iter().map(|node| &self.world.machines[*node]) {
+            if !topic_id.is_some_and(|id| knows_topic(machine, id)) {
                 self.world
                     .event_log
-                    .find(format!("node {} has erased its copy of the metadata", home.id));
+                    .report(format!("node {} has erased its copy of the metadata", machine.id));
             }
         }
-        self.is_sound()
+        self.stop_on_finding()
     }
 
-    /// All nodes but these.
+    /// All nodes except `nodes`, in a random order.
     fn others(&mut self, nodes: &[usize]) -> Vec<usize> {
-        let mut others = self.shuffled(self.world.homes.len());
+        let mut others = self.shuffled(self.world.machines.len());
         others.retain(|node| !nodes.contains(node));
         others
     }
 
-    /// The manual's remedy: stop the controllers, recover from the survivors' copies, start, and let deletions go on.
-    /// A careless operator first tries a broker, gives the command twice, and on a second controller too.
+    /// Follows the manual: stops the controllers, recovers the metadata from the survivors' copies,
+    /// starts the cluster, and lets deletions go on.
+    ///
+    /// A careless operator first tries the command on a broker, then runs it twice, and on a second
+    /// controller too.
     async fn recover(&mut self, survivors: &[usize]) -> Option<()> {
         let controllers = self.controllers();
-        controllers.iter().for_each(|node| self.world.kill_node(*node));
+        for node in &controllers {
+            self.world.kill_node(*node);
+        }
         let is_dynamic = self.world.site.voters != Voters::Fixed;
         let is_careless = self.one_in(2);
-        let (voters, others) = controllers.split_at(if is_dynamic { 1 } else { controllers.len() });
-        let mut rejoining =
-            Vec::from_iter(others.iter().copied().filter(|node| !survivors.contains(node)));
+        // A dynamic quorum starts again with one voter. A fixed quorum is recovered on every voter.
+        let voter_count = if is_dynamic { 1 } else { controllers.len() };
+        let (voters, others) = controllers.split_at(voter_count);
+        let mut rejoining: Vec<_> =
+            others.iter().copied().filter(|node| !survivors.contains(node)).collect();
+
         let copies = self.copy_disks();
         if is_careless {
             for node in self.others(&controllers) {
                 if self.run_recover(node, survivors, &copies).is_ok() {
-                    self.world.event_log.find("storage recover accepts a broker");
+                    self.world.event_log.report("storage recover accepts a broker");
                 }
             }
         }
-        for node in voters.iter().cycle().take(voters.len() * (1 + usize::from(is_careless))) {
-            self.expect(self.run_recover(*node, survivors, &copies))?;
+        let rounds = if is_careless { 2 } else { 1 };
+        for _ in 0..rounds {
+            for node in voters {
+                self.require_success(self.run_recover(*node, survivors, &copies))?;
+            }
         }
         if let Some(second) = others.first()
             && is_careless
         {
-            self.expect(self.run_recover(*second, survivors, &copies))?;
+            self.require_success(self.run_recover(*second, survivors, &copies))?;
             self.run_two_quorums([voters[0], *second]).await?;
             rejoining = self.others(voters);
         }
+
         for node in rejoining {
             self.world.kill_node(node);
-            let home = &self.world.homes[node];
-            self.note(format!("node {} gives its metadata up", home.id));
-            self.expect(rejoin(home.files(), &home.config, &self.world.site.cluster_id).map(drop))?;
+            let machine = &self.world.machines[node];
+            self.note(format!("node {} gives its metadata up", machine.id));
+            self.require_success(
+                rejoin(machine.files(), &machine.config, &self.world.site.cluster_id).map(drop),
+            )?;
         }
+
         // Without the recovered controller, the other voters of a dynamic quorum would go on as the old one.
         self.world.start(controllers[0]);
         self.resume_history().await?;
@@ -219,9 +263,10 @@ impl Disaster {
         .await
     }
 
-    fn expect(&self, outcome: Result<(), Error>) -> Option<()> {
+    /// Reports a finding, and returns `None`, if `storage recover` has failed.
+    fn require_success(&self, outcome: Result<(), Error>) -> Option<()> {
         outcome
-            .map_err(|error| self.world.event_log.find(format!("storage recover fails: {error}")))
+            .map_err(|error| self.world.event_log.report(format!("storage recover fails: {error}")))
             .ok()
     }
 
@@ -232,38 +277,47 @@ impl Disaster {
         survivors: &[usize],
         copies: &[MemoryFiles],
     ) -> Result<(), Error> {
-        let home = &self.world.homes[node];
+        let machine = &self.world.machines[node];
         let standalone = self.world.site.voters != Voters::Fixed;
         let mut request = Request { standalone, replace: true, ..Request::default() };
-        for node in survivors {
-            let to = PathBuf::from(format!("/copy-{node}"));
-            drop(home.files().remove_dir(&to));
-            copy_directory((&copies[*node], Path::new(METADATA)), (home.files(), &to))
+        for survivor in survivors {
+            let target = PathBuf::from(format!("/copy-{survivor}"));
+            drop(machine.files().remove_dir(&target));
+            copy_directory(&copies[*survivor], Path::new(METADATA), machine.files(), &target)
                 .expect("memory can be copied");
-            request.from.push(to);
+            request.from.push(target);
         }
-        self.note(format!("node {} recovers: {request:?}", home.id));
-        Plan::new(home.files(), &home.config, &request)?
-            .execute(home.files(), &home.config)
+
+        self.note(format!("node {} recovers: {request:?}", machine.id));
+        Plan::new(machine.files(), &machine.config, &request)?
+            .execute(machine.files(), &machine.config)
             .map(drop)
     }
 
-    /// Starts two controllers that were both recovered as the only voter. They must not share their numbers, and must
-    /// name each other.
+    /// Starts two controllers that were both recovered as the only voter. They must differ in their
+    /// epoch and in their next producer id, and each must report the other as a rival quorum.
     async fn run_two_quorums(&mut self, nodes: [usize; 2]) -> Option<()> {
         self.world.network.repair();
         self.cut_clients_off();
+
         let numbers = nodes.map(|node| {
             let copy =
-                Survivor::read(self.world.homes[node].files(), Path::new(METADATA)).ok()?.copy;
+                Survivor::read(self.world.machines[node].files(), Path::new(METADATA)).ok()?.copy;
             Some((copy.end.epoch, copy.image.next_producer_id))
         });
-        if !matches!(numbers, [Some(one), Some(other)] if one.0 != other.0 && one.1 != other.1) {
-            self.world.event_log.find(format!("two recoveries begin with {numbers:?}"));
+        let are_distinct = matches!(numbers, [Some(first), Some(second)] if first.0 != second.0 && first.1 != second.1);
+        if !are_distinct {
+            self.world.event_log.report(format!("two recoveries begin with {numbers:?}"));
         }
-        nodes.iter().for_each(|node| self.world.start(*node));
+
+        for node in nodes {
+            self.world.start(node);
+        }
         let has_noticed = |world: &World, node: usize| {
-            world.homes[node].node.as_ref().is_some_and(|it| it.quorum().rivals().is_some())
+            world.machines[node]
+                .node
+                .as_ref()
+                .is_some_and(|running| running.quorum().rivals().is_some())
         };
         self.reach("a report of the other quorum", |world| {
             nodes.iter().all(|node| has_noticed(world, *node))
@@ -279,47 +333,55 @@ impl Disaster {
         let restarts = self.world.random.below(2);
         self.roll(restarts).await?;
         self.end_all().await;
+
         self.leave_history();
         let copies = self.copy_disks();
         self.note("all nodes get empty volumes for the metadata");
-        for home in &mut self.world.homes {
-            home.found_again(&self.world.network, &[METADATA]);
+        for machine in &mut self.world.machines {
+            machine.wipe_as_new_cluster(&self.world.network, &[METADATA]);
         }
+
         self.start_all(1).await;
-        let strays = |world: &World| world.homes.iter().map(count_strays).sum::<usize>();
+        let strays = |world: &World| world.machines.iter().map(count_strays).sum::<usize>();
         // Sometimes the mistake is noticed before all brokers have acted on it.
         let wanted = if self.one_in(4) { 1 } else { BROKERS * WRITERS.len() };
-        self.wait(3 * TEMPTATION, |world| strays(world) >= wanted).await;
+        self.wait(3 * EXPOSURE, |world| strays(world) >= wanted).await;
         self.world.event_log.count(Event::Stray, strays(&self.world));
+
         self.end_all().await;
         self.note("the controllers' volumes return");
         for (node, copy) in copies.iter().enumerate() {
-            if self.world.homes[node].is_controller() || self.one_in(2) {
+            if self.world.machines[node].is_controller() || self.one_in(2) {
                 self.put_metadata(node, copy);
             } else {
-                remove_metadata_log(&self.world.homes[node]);
+                remove_metadata_log(&self.world.machines[node]);
             }
         }
         self.resume_history().await
     }
 }
 
-fn remove_metadata_log(home: &Home) {
+fn remove_metadata_log(machine: &Machine) {
     // A node that has not run has none.
-    let _ = home.files().remove_dir(Path::new(METADATA_LOG));
+    let _ = machine.files().remove_dir(Path::new(METADATA_LOG));
 }
 
-fn count_strays(home: &Home) -> usize {
-    let entries =
-        DISKS.iter().flat_map(|disk| home.files().list(Path::new(disk)).unwrap_or_default());
-    entries.filter(|it| it.name.starts_with(TOPIC) && it.name.ends_with("-stray")).count()
+/// The number of the topic's logs that a machine has set aside as strays.
+fn count_strays(machine: &Machine) -> usize {
+    DISKS
+        .iter()
+        .flat_map(|disk| machine.files().list(Path::new(disk)).unwrap_or_default())
+        .filter(|entry| entry.name.starts_with(TOPIC) && entry.name.ends_with("-stray"))
+        .count()
 }
 
 /// Whether a segment or a snapshot of the node's metadata log has this topic id.
-fn knows_topic(home: &Home, id: Uuid) -> bool {
-    let paths = files_below(home.files(), Path::new(METADATA_LOG)).into_iter();
-    let kept =
-        paths.filter(|path| path.extension().is_some_and(|it| it == "log" || it == "checkpoint"));
-    let mut contents = kept.filter_map(|path| home.files().read(&path).ok());
-    contents.any(|bytes| bytes.windows(16).any(|window| window == id.as_bytes()))
+fn knows_topic(machine: &Machine, id: Uuid) -> bool {
+    files_below(machine.files(), Path::new(METADATA_LOG))
+        .into_iter()
+        .filter(|path| {
+            path.extension().is_some_and(|ending| ending == "log" || ending == "checkpoint")
+        })
+        .filter_map(|path| machine.files().read(&path).ok())
+        .any(|bytes| bytes.windows(16).any(|window| window == id.as_bytes()))
 }

@@ -10,40 +10,46 @@ use vltava_protocol::types::Millis;
 
 /// Longer than records, offsets and producers are kept.
 const MONTH_MS: Millis = 30 * 24 * 60 * 60 * 1_000;
-/// Time for every periodic check of expiry.
-const CHECKS: Duration = Duration::from_millis(3_500);
+/// Long enough for every periodic check of expiry to run.
+const EXPIRY_CHECKS: Duration = Duration::from_millis(3_500);
 
 impl Disaster {
     /// One node's clock is wrong for some seconds, in which it or another node may restart. Then leaders change.
     pub(super) async fn set_clock_wrong(&mut self) -> Option<()> {
-        let order = self.shuffled(self.world.homes.len());
+        let order = self.shuffled(self.world.machines.len());
         let node = order[0];
         let by_ms = if self.one_in(4) { -MONTH_MS } else { MONTH_MS };
+        // In half of the runs a node restarts: the one with the wrong clock, or another.
         let restarted = order[..2].get(self.world.random.below(4)).copied();
         if let Some(restarted) = restarted {
             self.end(restarted).await;
         }
-        self.note(format!("the clock of node {} is set by {by_ms} ms", self.world.homes[node].id));
-        self.world.homes[node].clock.set_by(by_ms);
+
+        self.note(format!(
+            "the clock of node {} is set by {by_ms} ms",
+            self.world.machines[node].id
+        ));
+        self.world.machines[node].clock.set_by(by_ms);
         if self.one_in(4) {
             self.note("that node is cut off");
             self.world.isolate(node);
-            self.world.pass(CHECKS).await;
+            self.world.run_for(EXPIRY_CHECKS).await;
         }
-        self.gather().await?;
-        self.world.pass(CHECKS).await;
+        self.recover_fully().await?;
+        self.world.run_for(EXPIRY_CHECKS).await;
+
         self.note("the clock is right again");
-        self.world.homes[node].clock.set_by(-by_ms);
-        self.world.pass(CHECKS).await;
+        self.world.machines[node].clock.set_by(-by_ms);
+        self.world.run_for(EXPIRY_CHECKS).await;
         self.roll(1).await
     }
 
     /// Slows the links between the nodes, so that clients hear of a leader before it knows that it leads.
     pub(super) fn delay_metadata(&mut self) {
-        let homes = &self.world.homes;
+        let machines = &self.world.machines;
         let slow = Link { is_cut: false, delay_max_ms: 900 };
-        let late = &homes[self.world.random.below(BROKERS)];
-        for other in homes.iter().filter(|other| other.id != late.id) {
+        let late = &machines[self.world.random.below(BROKERS)];
+        for other in machines.iter().filter(|other| other.id != late.id) {
             self.world.network.set_link(other.ip, late.ip, slow);
         }
     }
@@ -57,7 +63,7 @@ impl Disaster {
         for node in self.shuffled(BROKERS).into_iter().take(2) {
             self.end(node).await;
             self.world.pause(2_000).await;
-            self.gather().await?;
+            self.recover_fully().await?;
             self.write().await?;
         }
         Some(())

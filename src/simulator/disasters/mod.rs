@@ -46,14 +46,16 @@ use vltava_protocol::types::TopicPartition;
 use vltava_runtime::task;
 use vltava_runtime::together::together;
 
-/// The topic that meets the disaster, and the writer of each of its partitions.
+/// The topic that the disaster hits.
 const TOPIC: &str = "orders";
+/// The name of the client that writes to each partition of the topic.
 const WRITERS: [&str; 2] = ["writer-0", "writer-1"];
 /// The brokers are the first nodes, and each has a replica of everything.
 const BROKERS: usize = NODES as usize;
 /// How long the cluster may take for anything that it must do.
 const WAIT_MAX: Duration = Duration::from_secs(90);
-const LOOK: Duration = Duration::from_millis(100);
+/// How often a condition is checked while waiting for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Everything expires after Kafka's usual times, and is checked often, so that a wrong clock has an effect.
 const SETTINGS: [(&str, &str); 9] = [
@@ -83,8 +85,8 @@ enum Kind {
 
 impl Kind {
     /// Consecutive seeds take the kinds in turn.
-    const fn of(seed: u64) -> Self {
-        let all = [
+    const fn from_seed(seed: u64) -> Self {
+        let kinds = [
             Self::Blackout,
             Self::ForcedElection,
             Self::WrongClock,
@@ -93,11 +95,12 @@ impl Kind {
             Self::OldControllers,
             Self::Strays,
         ];
-        all[(seed % all.len() as u64) as usize]
+        kinds[(seed % kinds.len() as u64) as usize]
     }
 }
 
-/// One cluster and its disaster. Methods return none after a finding.
+/// One cluster and its disaster. The methods that return `Option<()>` return `None` after a
+/// finding, which ends the run.
 pub(super) struct Disaster {
     kind: Kind,
     world: World,
@@ -106,41 +109,48 @@ pub(super) struct Disaster {
     has_applications: bool,
 }
 
-fn places() -> impl Iterator<Item = TopicPartition> {
-    (0..WRITERS.len()).map(|at| TopicPartition::new(TOPIC, at as i32))
+/// The partitions of `TOPIC`.
+fn partitions() -> impl Iterator<Item = TopicPartition> {
+    (0..WRITERS.len()).map(|index| TopicPartition::new(TOPIC, index as i32))
 }
 
 impl Disaster {
-    /// Draws the cluster. Its machines are switched off.
+    /// Picks the kind of disaster and draws the cluster's setup from `seed`. The machines are still
+    /// switched off.
     pub(super) fn new(seed: u64, has_groups: bool, event_log: EventLog) -> Self {
-        let (kind, mut random) = (Kind::of(seed), Random::new(seed.rotate_left(32) ^ 0x5eed));
-        let mut has = |percent| random.below(100) < percent;
-        let has_applications = has(25) && !matches!(kind, Kind::ForcedElection | Kind::Refusals);
+        let kind = Kind::from_seed(seed);
+        let mut random = Random::new(seed.rotate_left(32) ^ 0x5eed);
+
+        let mut chance = |percent| random.below(100) < percent;
+        let has_applications = chance(25) && !matches!(kind, Kind::ForcedElection | Kind::Refusals);
         let features = Features {
             disaster: true,
             // Nothing may be written in a false history, and a coordinator writes when a session ends.
             groups: has_groups
                 && has_applications
                 && matches!(kind, Kind::Blackout | Kind::WrongClock),
-            directories: !has_applications && has(25),
-            compaction: has_applications && has(25),
-            tiering: (has_applications || kind == Kind::Refusals) && has(25),
+            directories: !has_applications && chance(25),
+            compaction: has_applications && chance(25),
+            tiering: (has_applications || kind == Kind::Refusals) && chance(25),
             separate_controllers: *random.one(&[0, 0, 0, 1, 1, 3]),
             ..Features::default()
         };
+
         let mut site = Site::new(&mut random, features, 0);
         site.is_durable = false;
         site.has_elr = random.below(5) > 0;
         site.defaults = SETTINGS.to_vec();
         event_log.note(format!("the disaster: {kind:?}, with applications {has_applications}"));
+
         let receipts = Rc::new(RefCell::new(Receipts::new(event_log.clone())));
-        let world = World::at(site, Network::new(random.next_u64()), random, event_log);
+        let world = World::in_network(site, Network::new(random.next_u64()), random, event_log);
         Self { kind, world, receipts, has_applications }
     }
 
-    /// Carries out the whole run, up to the first finding.
-    pub(super) async fn live(mut self) -> Option<()> {
-        self.gather().await?;
+    /// Carries out the whole run, up to the first finding: starts the cluster and its clients,
+    /// causes the disaster, lets the cluster heal, and checks what it serves.
+    pub(super) async fn run_to_end(mut self) -> Option<()> {
+        self.recover_fully().await?;
         let mut applications = None;
         if self.has_applications {
             self.world.set_up().await?;
@@ -148,13 +158,14 @@ impl Disaster {
         }
         let writers = WRITERS
             .into_iter()
-            .zip(places())
-            .map(|(name, place)| {
+            .zip(partitions())
+            .map(|(name, tp)| {
                 let client = Client::new(name, self.world.random.next_u64(), &self.world.shared);
-                task::spawn(pipeliner::run(client, place, self.receipts.clone()))
+                task::spawn(pipeliner::run(client, tp, self.receipts.clone()))
             })
             .collect();
         self.create_topic().await?;
+
         let (outcome, event) = match self.kind {
             Kind::Blackout => (self.black_out().await, Event::Blackout),
             Kind::ForcedElection => (self.force_election().await, Event::ForcedElection),
@@ -166,42 +177,49 @@ impl Disaster {
         };
         outcome?;
         self.world.event_log.count(event, 1);
+
         self.world.heal().await;
-        self.is_sound()?;
+        self.stop_on_finding()?;
         self.world.shared.is_over.set(true);
         self.world.join(writers).await;
-        self.judge().await?;
+        self.check_final_state().await?;
         if let Some(applications) = applications {
             self.world.finish(applications).await;
         }
         Some(())
     }
 
-    /// Creates the topic under the waiting writers, and waits for its first records.
+    /// Creates the topic while the writers already wait for it, and waits for its first records.
     async fn create_topic(&mut self) -> Option<()> {
         let mut settings = vec![("segment.ms", *self.world.random.one(&["2000", "600000"]))];
         if self.kind == Kind::Refusals {
             self.delay_metadata();
-            settings
-                .extend(self.world.site.features.tiering.then_some(("diskless.enable", "true")));
+            if self.world.site.features.tiering {
+                settings.push(("diskless.enable", "true"));
+            }
         }
+
         let mut request = vltava_client::requests::create(TOPIC, WRITERS.len() as i32, &settings);
         request.topics[0].replication_factor = NODES as i16;
-        self.operate("a new topic", async move |client| topics::insist(client, &request).await)
-            .await?;
+        self.operate("a new topic", async move |client| {
+            topics::create_until_done(client, &request).await
+        })
+        .await?;
+
         self.write().await?;
-        self.gather().await
+        self.recover_fully().await
     }
 
-    fn is_sound(&self) -> Option<()> {
-        (!self.world.event_log.has_findings()).then_some(())
+    /// Returns `None` if there is a finding, so that `?` ends the run.
+    fn stop_on_finding(&self) -> Option<()> {
+        if self.world.event_log.has_findings() { None } else { Some(()) }
     }
 
     fn note(&self, text: impl std::fmt::Display) {
         self.world.event_log.note(text);
     }
 
-    /// True in one of so many cases.
+    /// Returns true with a probability of one in `cases`.
     fn one_in(&mut self, cases: usize) -> bool {
         self.world.random.below(cases) == 0
     }
@@ -213,32 +231,33 @@ impl Disaster {
         nodes
     }
 
-    /// Lets up to `most` pass until a condition holds. False if it does not.
-    async fn wait(&mut self, most: Duration, holds: impl Fn(&World) -> bool) -> bool {
-        let end = Instant::now() + most;
-        while !holds(&self.world) && Instant::now() < end && self.is_sound().is_some() {
-            self.world.pass(LOOK).await;
+    /// Lets time pass until a condition `holds`, but at most `limit`. Returns whether it holds.
+    async fn wait(&mut self, limit: Duration, holds: impl Fn(&World) -> bool) -> bool {
+        let deadline = Instant::now() + limit;
+        while !holds(&self.world) && Instant::now() < deadline && self.stop_on_finding().is_some() {
+            self.world.run_for(POLL_INTERVAL).await;
         }
         holds(&self.world)
     }
 
-    /// Waits for a condition that must come.
+    /// Waits until a condition `holds`. If it does not in time, reports that `goal` was not
+    /// reached.
     async fn reach(&mut self, goal: &str, holds: impl Fn(&World) -> bool) -> Option<()> {
         if !self.wait(WAIT_MAX, holds).await {
-            self.is_sound()?;
-            self.world.event_log.find(format!("{WAIT_MAX:?} have passed without {goal}"));
+            self.stop_on_finding()?;
+            self.world.event_log.report(format!("{WAIT_MAX:?} have passed without {goal}"));
             self.world.describe();
         }
-        self.is_sound()
+        self.stop_on_finding()
     }
 
-    /// Runs a command of the operator, which must end.
+    /// Runs a command of the operator, which must end in time. `goal` names it in a finding.
     async fn operate(
         &mut self,
         goal: &str,
         command: impl AsyncFnOnce(&mut Client) + 'static,
     ) -> Option<()> {
-        let mut client = Client::aside("operator", &self.world.shared);
+        let mut client = Client::for_task("operator", &self.world.shared);
         let task = task::spawn(async move { command(&mut client).await });
         self.reach(goal, |_| task.is_finished()).await
     }
@@ -247,15 +266,16 @@ impl Disaster {
     async fn write(&mut self) -> Option<()> {
         let progress = |world: &World| WRITERS.map(|name| world.shared.progress.borrow()[name]);
         let before = progress(&self.world);
-        let has_more =
-            |world: &World| progress(world).iter().zip(before).all(|(now, before)| *now > before);
-        self.reach("new records", has_more).await
+        self.reach("new records", |world| {
+            progress(world).iter().zip(before).all(|(now, before)| *now > before)
+        })
+        .await
     }
 
     /// Starts all nodes that are down, in a random order and up to `gap_ms` apart.
     async fn start_all(&mut self, gap_ms: usize) {
-        for node in self.shuffled(self.world.homes.len()) {
-            if self.world.homes[node].node.is_none() {
+        for node in self.shuffled(self.world.machines.len()) {
+            if self.world.machines[node].node.is_none() {
                 self.world.start(node);
                 self.world.pause(gap_ms).await;
             }
@@ -263,35 +283,40 @@ impl Disaster {
     }
 
     /// Repairs the network, starts all nodes, and waits until all replicas are in sync.
-    async fn gather(&mut self) -> Option<()> {
+    async fn recover_fully(&mut self) -> Option<()> {
         self.world.network.repair();
         self.start_all(1).await;
-        self.reach("all replicas in sync", World::is_whole).await
+        self.reach("all replicas in sync", World::is_fully_in_sync).await
     }
 
-    /// Stops or kills a node.
+    /// Stops a node gracefully or kills it, at random.
     async fn end(&mut self, node: usize) {
         if self.one_in(2) { self.world.stop_node(node).await } else { self.world.kill_node(node) }
     }
 
-    /// Stops or kills all nodes.
+    /// Either kills all nodes, or stops them gracefully, the brokers before separate controllers.
     async fn end_all(&mut self) {
         if self.one_in(2) {
-            return (0..self.world.homes.len()).for_each(|node| self.world.kill_node(node));
+            for node in 0..self.world.machines.len() {
+                self.world.kill_node(node);
+            }
+            return;
         }
+
         self.note("all nodes stop");
-        let World { homes, network, .. } = &mut self.world;
-        let (brokers, controllers) = homes.split_at_mut(BROKERS);
-        for homes in [brokers, controllers] {
-            together(homes.iter_mut().map(|home| home.stop(network))).await;
+        let World { machines, network, .. } = &mut self.world;
+        let (brokers, controllers) = machines.split_at_mut(BROKERS);
+        for machines in [brokers, controllers] {
+            together(machines.iter_mut().map(|machine| machine.stop(network))).await;
         }
     }
 
-    /// Restarts brokers one after the other, with new records in between, so that the logs have several leader epochs.
+    /// Restarts this many brokers one after the other, with new records in between, so that the
+    /// logs have several leader epochs.
     async fn roll(&mut self, brokers: usize) -> Option<()> {
         for node in self.shuffled(BROKERS).into_iter().take(brokers) {
             self.world.stop_node(node).await;
-            self.gather().await?;
+            self.recover_fully().await?;
             self.write().await?;
         }
         Some(())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::census::Census;
 use super::receipts::{Duty, Values};
-use super::{BROKERS, Disaster, places};
+use super::{BROKERS, Disaster, partitions};
 use crate::clients::topics;
 use crate::world::World;
 use vltava_client::ClientError;
@@ -21,54 +21,67 @@ impl Disaster {
         let restarts = self.world.random.below(2);
         self.roll(restarts).await?;
         let order = self.shuffled(BROKERS);
-        let whole = (self.has_applications || self.one_in(3)).then_some(order[0]);
+        // Applications tolerate no loss, so with them one broker keeps all its records.
+        let spared = (self.has_applications || self.one_in(3)).then_some(order[0]);
         if self.one_in(4) {
             // This replica is stale, but has lost nothing that it ever had.
             self.end(order[1]).await;
         }
         self.write().await?;
         self.world.pause(5_000).await;
-        self.cut_power(whole).await;
+
+        self.cut_power(spared).await;
         if !self.has_applications && self.one_in(4) {
             self.start_all(300).await;
             self.world.pause(8_000).await;
-            self.cut_power(whole).await;
+            self.cut_power(spared).await;
         }
+
         let gap_ms = *self.world.random.one(&[1, 1_000, 10_000]);
         self.start_all(gap_ms).await;
-        self.is_sound()
+        self.stop_on_finding()
     }
 
-    /// Takes the power from all machines. The one that is `whole` has just written everything to its disks.
-    async fn cut_power(&mut self, whole: Option<usize>) {
-        let before = Census::of(&self.world.homes).in_logs;
-        let World { homes, network, random, event_log, .. } = &mut self.world;
-        for (node, home) in homes.iter_mut().enumerate() {
+    /// Takes the power from all machines. The `spared` machine has just written everything to its
+    /// disks, and loses nothing.
+    async fn cut_power(&mut self, spared: Option<usize>) {
+        let before = Census::read(&self.world.machines).in_logs;
+        let total = before.len();
+
+        let World { machines, network, random, event_log, .. } = &mut self.world;
+        for (node, machine) in machines.iter_mut().enumerate() {
             match random.below(4) {
-                _ if Some(node) == whole => home.kill(network),
-                0 => home.lose_power(network, random.next_u64()),
-                _ => home.lose_file_ends(network, random.next_u64()),
+                _ if Some(node) == spared => machine.kill(network),
+                0 => machine.lose_power(network, random.next_u64()),
+                _ => machine.lose_file_ends(network, random.next_u64()),
             }
-            let (left, all) = (Census::of([&*home]).in_logs.len(), before.len());
-            event_log
-                .note(format!("node {} loses its power, and has {left} of {all} records", home.id));
+            let left = Census::read([&*machine]).in_logs.len();
+            event_log.note(format!(
+                "node {} loses its power, and has {left} of {total} records",
+                machine.id
+            ));
         }
         self.count_losses(&before).await;
     }
 
-    /// Frees the cluster from the records that the disks had `before`, and have lost. No broker runs.
+    /// Excuses the records that the disks had `before`, and have lost. No broker may be running.
     async fn count_losses(&mut self, before: &Values) {
-        self.world.pass(LAST_RESPONSES).await;
-        let Census { in_logs, behind_damage, gaps, aside } = Census::of(&self.world.homes);
-        for (place, offset) in gaps {
-            self.world.shared.known.borrow_mut().allow_gap(place, offset);
+        self.world.run_for(LAST_RESPONSES).await;
+        let Census { in_logs, behind_damage, gaps, aside } = Census::read(&self.world.machines);
+        for (tp, offset) in gaps {
+            self.world.shared.known.borrow_mut().allow_gap(tp, offset);
         }
-        self.lower(before, &in_logs, Duty::Keep);
-        self.lower(before, &(&(&in_logs | &behind_damage) | &aside), Duty::Nothing);
+
+        // A record that is only behind damage or outside the logs may be set aside. A record that
+        // is on no disk may be missing.
+        self.lower_duty(before, &in_logs, Duty::Keep);
+        let anywhere = &(&in_logs | &behind_damage) | &aside;
+        self.lower_duty(before, &anywhere, Duty::Nothing);
     }
 
-    fn lower(&mut self, before: &Values, left: &Values, duty: Duty) {
-        self.receipts.borrow_mut().lower(before, left, duty);
+    /// Lowers the cluster's duty to `duty` for the records that are in `before` and not in `left`.
+    fn lower_duty(&mut self, before: &Values, left: &Values, duty: Duty) {
+        self.receipts.borrow_mut().lower_duty(before, left, duty);
         if !before.is_subset(left) {
             // Other records will be committed at the same offsets.
             self.world.replicas.ignore(self.topic_id());
@@ -86,44 +99,46 @@ impl Disaster {
         self.write().await?;
         let seed = self.world.random.next_u64();
         if self.one_in(3) {
-            self.note(format!("node {} loses its power", self.world.homes[better].id));
-            self.world.homes[better].lose_file_ends(&self.world.network, seed);
+            self.note(format!("node {} loses its power", self.world.machines[better].id));
+            self.world.machines[better].lose_file_ends(&self.world.network, seed);
         }
         self.world.kill_node(better);
         self.world.pause(7_000).await;
         self.world.kill_node(last);
-        self.world.pass(LAST_RESPONSES).await;
+        self.world.run_for(LAST_RESPONSES).await;
 
         // Brokers that are controllers too need two for a quorum.
         let is_alone = self.world.site.features.separate_controllers > 0 && self.one_in(3);
         let present = if is_alone { vec![stale] } else { vec![stale, better] };
-        let all = Census::of(&self.world.homes).in_logs;
-        let reachable = Census::of(present.iter().map(|node| &self.world.homes[*node])).in_logs;
-        present.iter().for_each(|node| self.world.start(*node));
-        let is_stuck = |world: &World| {
-            present.iter().all(|node| world.homes[*node].serves())
-                && places().all(|place| {
-                    world
-                        .metadata
-                        .leader(&place)
-                        .is_none_or(|id| present.iter().any(|node| world.homes[*node].id == id))
-                })
-        };
-        self.reach("the return of the brokers", is_stuck).await?;
+        let everywhere = Census::read(&self.world.machines).in_logs;
+        let reachable =
+            Census::read(present.iter().map(|node| &self.world.machines[*node])).in_logs;
+        for node in &present {
+            self.world.start(*node);
+        }
+        self.reach("the return of the brokers", |world| {
+            let is_present = |id| present.iter().any(|node| world.machines[*node].id == id);
+            present.iter().all(|node| world.machines[*node].serves())
+                && partitions().all(|tp| world.metadata.leader(&tp).is_none_or(is_present))
+        })
+        .await?;
         self.world.pause(3_000).await;
+
         self.note(format!(
             "an election is forced, with {} of {} records",
             reachable.len(),
-            all.len()
+            everywhere.len()
         ));
-        self.lower(&all, &reachable, Duty::Keep);
+        self.lower_duty(&everywhere, &reachable, Duty::Keep);
         self.elect().await?;
+
         if !is_alone && self.one_in(2) {
             self.write().await?;
         }
-        self.gather().await?;
+        self.recover_fully().await?;
         if self.one_in(3) {
-            // The records that it has set aside, and its report of them, must outlast this.
+            // The records that this broker has set aside, and its report of them, must outlast
+            // this.
             self.world.take_power(last);
         }
         Some(())
@@ -131,31 +146,37 @@ impl Disaster {
 
     /// Asks for unclean elections, or allows them in the topic's settings, and waits for leaders.
     async fn elect(&mut self) -> Option<()> {
-        let are_led = |world: &World| places().all(|place| world.metadata.leader(&place).is_some());
         let is_allowed = self.one_in(4);
         self.operate("an answer to the election", async move |client| {
             if is_allowed {
                 let allowed = [("unclean.leader.election.enable", "true")];
                 topics::set(client, ResourceType::TOPIC, super::TOPIC, &allowed).await;
             }
-            let places = places().collect();
+
+            let tps = partitions().collect();
             loop {
-                let told =
-                    elect(&mut client.cluster, Election::Unclean, Some(&places), 2_500).await;
+                let told = elect(&mut client.cluster, Election::Unclean, Some(&tps), 2_500).await;
                 client.shared.event_log.note(format!("the election gives {told:?}"));
-                // Brokers that have just started may not have reported their logs, and then the operator asks again.
-                let is_early = |error: &ClientError| {
-                    error.code() == Some(ErrorCode::EligibleLeadersNotAvailable)
-                };
-                if told
-                    .is_ok_and(|all| !all.iter().any(|(_, one)| one.as_ref().is_err_and(is_early)))
-                {
+                let is_done = told.is_ok_and(|results| {
+                    !results.iter().any(|(_, result)| result.as_ref().is_err_and(is_too_early))
+                });
+                if is_done {
                     break;
                 }
                 tokio::time::sleep(LAST_RESPONSES).await;
             }
         })
         .await?;
-        self.reach("leaders after the election", are_led).await
+
+        self.reach("leaders after the election", |world| {
+            partitions().all(|tp| world.metadata.leader(&tp).is_some())
+        })
+        .await
     }
+}
+
+/// Whether an election has failed because brokers that have just started have not reported their
+/// logs yet. The operator then asks again.
+fn is_too_early(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::EligibleLeadersNotAvailable)
 }

@@ -8,21 +8,23 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 
-/// Records by their values. No two have the same.
+/// A set of records, identified by their values, which are unique.
 pub(super) type Values = BTreeSet<String>;
 
-/// The cluster's duty for a record, the weakest first.
+/// What the cluster owes for a delivered record, the weakest duty first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Duty {
-    /// The disaster has taken it from all disks.
+    /// The record may be missing, because the disaster has taken it from all disks.
     Nothing,
-    /// It is served, or set aside and reported.
+    /// The record must be served, or else be set aside and reported.
     Keep,
+    /// The record must be served.
     Serve,
 }
 
+/// The delivery report for one record.
 struct Receipt {
-    place: TopicPartition,
+    tp: TopicPartition,
     value: String,
     /// None if only a later batch has confirmed the record.
     offset: Option<Offset>,
@@ -32,14 +34,14 @@ struct Receipt {
 /// All delivery reports of a run.
 pub(crate) struct Receipts {
     event_log: EventLog,
-    all: Vec<Receipt>,
+    receipts: Vec<Receipt>,
     /// The records that each event has taken from the disks, and the duty that remains.
     losses: Vec<(Values, Duty)>,
 }
 
 impl Receipts {
     pub(super) const fn new(event_log: EventLog) -> Self {
-        Self { event_log, all: Vec::new(), losses: Vec::new() }
+        Self { event_log, receipts: Vec::new(), losses: Vec::new() }
     }
 
     /// The number of events so far in which disks may have lost records.
@@ -47,50 +49,67 @@ impl Receipts {
         self.losses.len()
     }
 
-    /// Notes a delivered record that was sent after `losses` events. A producer may report it only after the next.
+    /// Notes a delivered record. `losses` is what `losses()` returned when the record was sent: the
+    /// producer may report it only after a further loss, which then lowers the duty for it too.
     pub(crate) fn add(
         &mut self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         value: String,
         offset: Option<Offset>,
         losses: usize,
     ) {
-        let later = self.losses[losses..].iter().filter(|(lost, _)| lost.contains(&value));
-        let duty = later.map(|(_, duty)| *duty).fold(Duty::Serve, Duty::min);
-        self.all.push(Receipt { place: place.clone(), value, offset, duty });
+        let duty = self.losses[losses..]
+            .iter()
+            .filter(|(lost, _)| lost.contains(&value))
+            .map(|(_, duty)| *duty)
+            .fold(Duty::Serve, Duty::min);
+        self.receipts.push(Receipt { tp: tp.clone(), value, offset, duty });
     }
 
     /// Notes a producer that cannot go on. Only the loss of its earlier records explains that.
-    pub(crate) fn give_up(&self, place: &TopicPartition, producer: i64, code: ErrorCode) {
-        let own = format!("{producer}/");
-        let text = format!("producer {producer} got {code:?} for {place}");
-        if self.all.iter().any(|one| one.duty < Duty::Serve && one.value.starts_with(&own)) {
-            self.event_log.note(text)
+    pub(crate) fn give_up(&self, tp: &TopicPartition, producer: i64, code: ErrorCode) {
+        let prefix = format!("{producer}/");
+        let text = format!("producer {producer} got {code:?} for {tp}");
+        let has_lost_records = self
+            .receipts
+            .iter()
+            .any(|receipt| receipt.duty < Duty::Serve && receipt.value.starts_with(&prefix));
+        if has_lost_records {
+            self.event_log.note(text);
         } else {
-            self.event_log.find(text)
+            self.event_log.report(text);
         }
     }
 
     /// Lowers the duty for the records that were on the disks `before` an event, and are not among those `left`.
-    pub(super) fn lower(&mut self, before: &Values, left: &Values, duty: Duty) {
-        let is_hit = |one: &&mut Receipt| before.contains(&one.value) && !left.contains(&one.value);
-        self.all.iter_mut().filter(is_hit).for_each(|one| one.duty = duty.min(one.duty));
+    pub(super) fn lower_duty(&mut self, before: &Values, left: &Values, duty: Duty) {
+        for receipt in &mut self.receipts {
+            if before.contains(&receipt.value) && !left.contains(&receipt.value) {
+                receipt.duty = duty.min(receipt.duty);
+            }
+        }
         self.losses.push((before - left, duty));
     }
 
-    /// Compares a partition's receipts with the records that it serves, and with those that are set aside. Of these,
-    /// nodes have `reported` some.
+    /// Checks that the cluster has done its duty for each delivered record of a partition, and
+    /// reports the first record for which it has not.
+    ///
+    /// `served` has the records that the partition serves, `aside` those that are set aside on any
+    /// disk, and `reported` those that are set aside on a node that reports it.
     pub(super) fn compare(
         &self,
-        place: &TopicPartition,
+        tp: &TopicPartition,
         served: &BTreeMap<Offset, String>,
         aside: &Values,
         reported: &Values,
     ) {
-        let offsets = served.iter().map(|(at, value)| (value, *at)).collect_map();
-        for Receipt { value, offset, duty, .. } in self.all.iter().filter(|it| it.place == *place) {
-            let outcome = match (offsets.get(value), duty) {
-                (Some(at), _) if offset.is_some_and(|it| it != *at) => Err("has another offset"),
+        let served_offsets = served.iter().map(|(offset, value)| (value, *offset)).collect_map();
+        let receipts = self.receipts.iter().filter(|receipt| receipt.tp == *tp);
+        for Receipt { value, offset, duty, .. } in receipts {
+            let outcome = match (served_offsets.get(value), duty) {
+                (Some(served_at), _) if offset.is_some_and(|offset| offset != *served_at) => {
+                    Err("has another offset")
+                }
                 (Some(_), _) => Ok(Event::ServedRecord),
                 (None, Duty::Nothing) => Ok(Event::DestroyedRecord),
                 (None, _) if !aside.contains(value) => Err("is lost"),
@@ -98,14 +117,14 @@ impl Receipts {
                 (None, Duty::Keep) if reported.contains(value) => Ok(Event::RecordAside),
                 (None, Duty::Keep) => Err("is set aside, which no node reports"),
             };
+
             match outcome {
                 Ok(event) => self.event_log.count(event, 1),
                 Err(fate) => {
                     let how =
                         offset.map_or("with a later batch".to_owned(), |at| format!("at {at}"));
-                    return self
-                        .event_log
-                        .find(format!("{place}: {value} was delivered {how}, and {fate}"));
+                    self.event_log.report(format!("{tp}: {value} was delivered {how}, and {fate}"));
+                    return;
                 }
             }
         }

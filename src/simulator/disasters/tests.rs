@@ -3,7 +3,7 @@
 use super::Kind;
 use super::receipts::{Duty, Receipts, Values};
 use crate::event_log::EventLog;
-use crate::known::Known;
+use crate::known::KnownRecords;
 use crate::remembered_tests::search;
 use crate::tests::text;
 use crate::{Plan, find_planted, run_disaster};
@@ -21,16 +21,16 @@ fn clusters_survive_each_disaster() {
 
 #[test]
 fn a_record_that_a_disk_had_is_served_or_reported() {
-    let place = TopicPartition::new("t", 0);
+    let tp = TopicPartition::new("t", 0);
     let none = Values::new();
     let one = Values::from(["7/0".to_owned()]);
     let is_wrong = |before: &Values, duty, at: Option<i64>, aside: &Values, reported: &Values| {
         let event_log = EventLog::new(false);
         let mut receipts = Receipts::new(event_log.clone());
-        receipts.add(&place, "7/0".to_owned(), Some(3), 0);
-        receipts.lower(before, &none, duty);
+        receipts.add(&tp, "7/0".to_owned(), Some(3), 0);
+        receipts.lower_duty(before, &none, duty);
         let served = at.into_iter().zip(one.clone()).collect();
-        receipts.compare(&place, &served, aside, reported);
+        receipts.compare(&tp, &served, aside, reported);
         event_log.has_findings()
     };
     assert!(!is_wrong(&one, Duty::Serve, Some(3), &none, &none));
@@ -46,11 +46,11 @@ fn a_record_that_a_disk_had_is_served_or_reported() {
 #[test]
 fn a_gap_is_wrong_unless_a_power_failure_has_left_it() {
     let is_wrong = |left_at| {
-        let place = TopicPartition::new("t", 0);
+        let tp = TopicPartition::new("t", 0);
         let event_log = EventLog::new(false);
-        let mut known = Known::new(event_log.clone());
-        known.allow_gap(place.clone(), left_at);
-        known.check_gaps(&place, &[0, 1, 5].map(|offset| (offset, String::new())).into());
+        let mut known = KnownRecords::new(event_log.clone());
+        known.allow_gap(tp.clone(), left_at);
+        known.check_gaps(&tp, &[0, 1, 5].map(|offset| (offset, String::new())).into());
         event_log.has_findings()
     };
     assert_eq!([1, 2, 3].map(is_wrong), [true, false, true]);
@@ -59,7 +59,7 @@ fn a_gap_is_wrong_unless_a_power_failure_has_left_it() {
 /// Plants a mistake, and runs the disasters of one kind among 300 seeds. The first finding of one must have one
 /// of `signs`. In others the mistake may only leave a partition without a leader.
 fn must_find(planted: &'static str, kind: Kind, signs: &[&str]) {
-    let seeds = (0..300).filter(|seed| Kind::of(*seed) == kind);
+    let seeds = (0..300).filter(|seed| Kind::from_seed(*seed) == kind);
     search(planted, seeds, |seed| {
         let found = find_planted(Plan { planted: Some(planted), ..PLAN }, seed..=seed)?;
         println!("{planted}: seed {seed}: {}", found.findings[0]);

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::clients::topics;
 use crate::counts::Event;
-use crate::known::Known;
+use crate::known::KnownRecords;
 use crate::world::{END_MAX, World};
 use vltava_protocol::types::{Offset, TopicPartition};
 
@@ -33,7 +33,8 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
 ];
 /// A settled group stays as it is for this time, in which each member sends a heartbeat.
 const STEADY: Duration = Duration::from_millis(2_500);
-const LOOK: Duration = Duration::from_millis(500);
+/// How often the groups are checked while waiting for them to settle.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The protocols. Each has one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,8 +103,9 @@ impl Progress {
 /// A further topic for the members, which is about to be deleted and brought back.
 #[derive(Clone)]
 pub(super) struct Undone {
-    pub(super) place: TopicPartition,
-    /// The records that must not be skipped. Those of a namesake may be, as in Kafka.
+    pub(super) tp: TopicPartition,
+    /// The records that must not be skipped. Those of a new topic with the same name may be, as in
+    /// Kafka.
     pub(super) records: BTreeMap<Offset, String>,
 }
 
@@ -121,36 +123,37 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    pub(super) fn progress(&mut self, protocol: Protocol, place: &TopicPartition) -> &mut Progress {
-        self.progress.entry((protocol, place.clone())).or_default()
+    pub(super) fn progress(&mut self, protocol: Protocol, tp: &TopicPartition) -> &mut Progress {
+        self.progress.entry((protocol, tp.clone())).or_default()
     }
 
     pub(super) const fn assignments(&mut self, protocol: Protocol) -> &mut Assignments {
         &mut self.assignments[protocol as usize]
     }
 
-    /// The epoch in which a group has settled, or what it still lacks.
+    /// Returns the epoch in which a group has settled. The error says what the group still lacks.
     fn settled(
         &mut self,
         protocol: Protocol,
-        places: &[TopicPartition],
-        known: &Known,
+        tps: &[TopicPartition],
+        known: &KnownRecords,
     ) -> Result<i32, String> {
         let members = self.assignments(protocol);
         let epoch = members.values().next().map_or(0, |(epoch, _)| *epoch);
         let agreeing = members.values().filter(|(other, _)| *other == epoch).count();
-        let mut owned = Vec::from_iter(members.values().flat_map(|(_, owned)| owned.clone()));
+        let mut owned: Vec<_> = members.values().flat_map(|(_, owned)| owned.clone()).collect();
         owned.sort_unstable();
-        if agreeing < MEMBERS || owned != places {
+        if agreeing < MEMBERS || owned != tps {
             return Err(format!("its members have {members:?}"));
         }
-        for place in places {
-            let Progress { consumed, committed, .. } = self.progress(protocol, place);
-            if let Some(offset) = known.kept(place).find(|it| !consumed.contains(it)) {
-                return Err(format!("nobody has consumed {place}@{offset}"));
+
+        for tp in tps {
+            let Progress { consumed, committed, .. } = self.progress(protocol, tp);
+            if let Some(offset) = known.kept(tp).find(|offset| !consumed.contains(offset)) {
+                return Err(format!("nobody has consumed {tp}@{offset}"));
             }
-            if *committed < known.end(place) {
-                return Err(format!("{place} is committed only up to {committed}"));
+            if *committed < known.end(tp) {
+                return Err(format!("{tp} is committed only up to {committed}"));
             }
         }
         Ok(epoch)
@@ -158,32 +161,44 @@ impl Groups {
 }
 
 impl World {
-    /// Waits until both groups have settled. The producers must have ended.
+    /// Waits until both groups have settled and have kept their epochs for a while, and reports a
+    /// finding if they do not. The producers must have ended.
     pub(super) async fn settle_groups(&mut self) {
-        let mut places = topics::partitions(&self.site);
-        places.retain(|place| place.topic == TOPIC);
+        let mut tps = topics::partitions(&self.site);
+        tps.retain(|tp| tp.topic == TOPIC);
+
         let began = Instant::now();
-        let mut changed = began;
-        let mut before = Ok(Vec::new());
+        let mut last_change = began;
+        let mut previous = Ok(Vec::new());
         while !self.event_log.has_findings() {
-            let settled = |protocol: Protocol| {
-                let mut groups = self.shared.groups.borrow_mut();
-                let epoch = groups.settled(protocol, &places, &self.shared.known.borrow());
-                epoch.map_err(|why| format!("{} does not settle: {why}", protocol.group()))
-            };
-            let epochs = Result::<Vec<_>, _>::from_iter(Protocol::ALL.map(settled));
-            if epochs != before {
-                changed = Instant::now();
+            let outcomes = Protocol::ALL.map(|protocol| self.settled_epoch(protocol, &tps));
+            let epochs: Result<Vec<_>, _> = outcomes.into_iter().collect();
+            if epochs != previous {
+                last_change = Instant::now();
             }
-            if epochs.is_ok() && changed.elapsed() >= STEADY {
-                return self.event_log.count(Event::SettledGroup, Protocol::ALL.len());
+
+            if epochs.is_ok() && last_change.elapsed() >= STEADY {
+                self.event_log.count(Event::SettledGroup, Protocol::ALL.len());
+                return;
             }
             if began.elapsed() >= END_MAX {
-                let restless = || "a group does not settle: it keeps rebalancing".to_owned();
-                return self.event_log.find(epochs.err().unwrap_or_else(restless));
+                let why = epochs
+                    .err()
+                    .unwrap_or_else(|| "a group does not settle: it keeps rebalancing".to_owned());
+                self.event_log.report(why);
+                return;
             }
-            before = epochs;
-            self.pass(LOOK).await;
+
+            previous = epochs;
+            self.run_for(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns the epoch in which the group of `protocol` has settled, or the text of a finding.
+    fn settled_epoch(&self, protocol: Protocol, tps: &[TopicPartition]) -> Result<i32, String> {
+        let mut groups = self.shared.groups.borrow_mut();
+        groups
+            .settled(protocol, tps, &self.shared.known.borrow())
+            .map_err(|why| format!("{} does not settle: {why}", protocol.group()))
     }
 }

@@ -52,7 +52,7 @@ fn planted_group_that_never_settles_is_found() {
         // Short steps pass until a member has crashed. Then the coordinator restarts within its session.
         let mut restart = [Step::Kill, Step::Revive].into_iter();
         let mut waiting = std::iter::repeat_n(Step::Repair, 200);
-        let steps = Box::new(move |counts: &Counts| match counts.of(Event::MemberCrash) {
+        let steps = Box::new(move |counts: &Counts| match counts.get(Event::MemberCrash) {
             0 => waiting.next(),
             _ => restart.next(),
         });

@@ -24,17 +24,19 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_runtime::task;
 
-/// How long the commands repeat a request.
+/// For how long the backup and restore commands retry a request.
 const RETRIES_MAX: Duration = Duration::from_secs(15);
 /// The delay of a slow store. Most downloads then take longer than a fetch waits for them.
-const SLOW: Duration = Duration::from_millis(2_500);
-const LOOK: Duration = Duration::from_millis(100);
+const SLOW_STORE_DELAY: Duration = Duration::from_millis(2_500);
+/// The wait before the last backup, so that it has another timestamp than the one before.
+const LAST_BACKUP_DELAY: Duration = Duration::from_millis(100);
 
 /// The storage for all backups, and the backups that have reported success.
 pub(super) struct Backups {
-    place: Memory,
+    storage: Memory,
     clock: Clock,
     saved: Rc<RefCell<Vec<Saved>>>,
+    /// The task of the latest backup, which may have ended.
     running: Option<JoinHandle<()>>,
 }
 
@@ -47,6 +49,7 @@ struct Saved {
     is_incremental: bool,
 }
 
+/// What a backup has of one partition.
 #[derive(Clone)]
 struct Partition {
     /// The offsets that the backup claims to have.
@@ -57,31 +60,39 @@ struct Partition {
 impl Backups {
     pub(super) fn new() -> Self {
         let clock = Clock::simulated(BEGINNING, 0);
-        Self { place: Memory::new(clock.clone()), clock, saved: Rc::default(), running: None }
+        Self { storage: Memory::new(clock.clone()), clock, saved: Rc::default(), running: None }
     }
 
-    /// The records of a partition that any backup has, among `offsets`.
-    pub(super) fn count_saved(&self, place: &TopicPartition, offsets: &[Offset]) -> usize {
+    /// Counts the `offsets` of a partition whose record is in any backup.
+    pub(super) fn count_saved(&self, tp: &TopicPartition, offsets: &[Offset]) -> usize {
         let saved = self.saved.borrow();
-        let partitions = || saved.iter().filter_map(|backup| backup.partitions.get(place));
-        let has = |offset| partitions().flat_map(|one| &one.records).any(|(at, _)| at == offset);
-        offsets.iter().filter(|offset| has(*offset)).count()
+        let is_saved = |offset: &Offset| {
+            saved
+                .iter()
+                .filter_map(|backup| backup.partitions.get(tp))
+                .flat_map(|partition| &partition.records)
+                .any(|(saved_offset, _)| saved_offset == offset)
+        };
+        offsets.iter().filter(|offset| is_saved(offset)).count()
     }
 
-    /// Takes one backup, and checks it. The error is the message of the command.
+    /// Returns a future that takes one backup, checks it and adds it to `saved`. Its error is the
+    /// message of the command.
     fn take(&self, shared: &Shared) -> impl Future<Output = Result<Saved, String>> + use<> {
-        let place = self.place.clone();
+        let storage = self.storage.clone();
         let saved = self.saved.clone();
         let shared = shared.clone();
         let now = self.clock.now();
+
         async move {
             let mut cluster = shared.tool(RETRIES_MAX);
-            let name = back_up(&mut cluster, &place.store(), ".*", now).await?;
-            let backup = Saved::read(&place, &name).ok_or_else(|| {
+            let name = back_up(&mut cluster, &storage.store(), ".*", now).await?;
+            let backup = Saved::read(&storage, &name).ok_or_else(|| {
                 let text = format!("the backup {name} has reported success, and cannot be read");
-                shared.event_log.find(&text);
+                shared.event_log.report(&text);
                 text
             })?;
+
             shared.event_log.note(format!("the backup {name} is done"));
             shared.event_log.count(Event::Backup, 1);
             shared.event_log.count(Event::IncrementalBackup, usize::from(backup.is_incremental));
@@ -93,59 +104,66 @@ impl Backups {
 }
 
 impl Saved {
-    /// Reads a backup from its storage; none if a file is missing or damaged.
-    fn read(place: &Memory, name: &str) -> Option<Self> {
-        let manifest = place.object(&format!("backups/{name}.json"))?;
+    /// Reads a backup from its storage. Returns `None` if a file is missing or damaged.
+    fn read(storage: &Memory, name: &str) -> Option<Self> {
+        let manifest = storage.object(&format!("backups/{name}.json"))?;
         let manifest: Value = serde_json::from_slice(&manifest).ok()?;
+
         let mut partitions = BTreeMap::new();
         let mut is_incremental = false;
         for topic in manifest["topics"].as_array()? {
             for (number, partition) in (0..).zip(topic["partitions"].as_array()?) {
                 let claimed = partition["start"].as_i64()?..partition["end"].as_i64()?;
-                let mut found = Vec::new();
+                let mut saved_records = Vec::new();
                 for file in partition["files"].as_array()? {
                     let file = file["name"].as_str()?;
                     is_incremental |= !file.contains(name);
-                    let bytes = place.object(file)?;
-                    found.extend(records::parse(&bytes, Vec::new(), claimed.start).ok()?.0);
+                    let bytes = storage.object(file)?;
+                    saved_records.extend(records::parse(&bytes, Vec::new(), claimed.start).ok()?.0);
                 }
-                let at = TopicPartition::new(topic["name"].as_str()?, number);
-                partitions.insert(at, Partition { claimed, records: found });
+                let tp = TopicPartition::new(topic["name"].as_str()?, number);
+                partitions.insert(tp, Partition { claimed, records: saved_records });
             }
         }
         Some(Self { name: name.to_owned(), partitions, is_incremental })
     }
 
-    /// Compares the backup with the records that clients know of.
+    /// Checks that the backup has every partition, that its records are in order, and that it has
+    /// each record that clients know of below the end that it claims.
     fn check(&self, shared: &Shared) {
         let reader = format!("the backup {}", self.name);
-        for place in topics::partitions(&shared.site) {
-            let Some(Partition { claimed, records }) = self.partitions.get(&place) else {
-                return shared.event_log.find(format!("{reader} lacks {place}"));
+        for tp in topics::partitions(&shared.site) {
+            let Some(Partition { claimed, records }) = self.partitions.get(&tp) else {
+                shared.event_log.report(format!("{reader} lacks {tp}"));
+                return;
             };
-            if !records.is_sorted_by(|one, next| one.0 < next.0) {
+            if !records.is_sorted_by(|record, next| record.0 < next.0) {
                 shared
                     .event_log
-                    .find(format!("{reader} has records of {place} twice, or out of order"));
+                    .report(format!("{reader} has records of {tp} twice, or out of order"));
             }
+
             // Checks from offset 0: records before the backup's start must have been deleted by request.
             let offsets = 0..claimed.end;
-            if place.topic == LEDGER {
+            if tp.topic == LEDGER {
                 shared.ledger.borrow_mut().check(&reader, offsets, records);
                 continue;
             }
+
             let mut known = shared.known.borrow_mut();
             for (offset, value) in records {
-                known.learn_committed(&place, *offset, value, "backed up");
+                known.learn_committed(&tp, *offset, value, "backed up");
             }
             let is_missing = |offset: &Offset| {
                 offsets.contains(offset)
-                    && records.binary_search_by_key(offset, |(at, _)| *at).is_err()
+                    && records
+                        .binary_search_by_key(offset, |(saved_offset, _)| *saved_offset)
+                        .is_err()
             };
-            if let Some(offset) = known.kept(&place).find(is_missing) {
+            if let Some(offset) = known.kept(&tp).find(is_missing) {
                 shared
                     .event_log
-                    .find(format!("{reader} lacks {place}@{offset}, and claims {claimed:?}"));
+                    .report(format!("{reader} lacks {tp}@{offset}, and claims {claimed:?}"));
             }
         }
     }
@@ -156,7 +174,9 @@ impl World {
     /// may be killed.
     pub(crate) fn back_up(&mut self) {
         let backups = &mut self.operator.backups;
-        if let Some(running) = backups.running.as_ref().filter(|running| !running.is_finished()) {
+        if let Some(running) = &backups.running
+            && !running.is_finished()
+        {
             if self.random.below(4) == 0 {
                 self.event_log.note("the backup is killed");
                 self.event_log.count(Event::FailedBackup, 1);
@@ -164,13 +184,15 @@ impl World {
             }
             return;
         }
+
         let faults = match self.random.below(6) {
             0 => Faults { lost_percent: 30, ..Faults::default() },
             1 => Faults { forgetful_percent: 30, ..Faults::default() },
             _ => Faults::default(),
         };
         self.event_log.note(format!("a backup begins, to a storage with {faults:?}"));
-        backups.place.set_faults(faults);
+        backups.storage.set_faults(faults);
+
         let backup = backups.take(&self.shared);
         let event_log = self.event_log.clone();
         backups.running = Some(task::spawn(async move {
@@ -183,17 +205,21 @@ impl World {
 
     /// Like `back_up`, while downloads are slow and the leader of a diskless topic has nothing in its cache.
     pub(crate) async fn back_up_slowly(&mut self) {
-        if self.is_backing_up() || !self.gather().await {
+        if self.is_backing_up() || !self.recover_fully().await {
             return;
         }
+
         let leader = self.metadata.leader(&TopicPartition::new(INPUT, 0));
-        if let Some(node) = self.node_with(leader).filter(|node| self.may_die(*node)) {
+        if let Some(node) = self.node_with(leader)
+            && self.may_die(node)
+        {
             self.stop_node(node).await;
             self.start(node);
         }
+
         self.event_log.note("the store is slow for all nodes");
-        for home in &self.homes {
-            home.set_store_faults(Faults { delay_max: SLOW, ..Faults::default() });
+        for machine in &self.machines {
+            machine.set_store_faults(Faults { delay_max: SLOW_STORE_DELAY, ..Faults::default() });
         }
         self.event_log.count(Event::SlowBackup, 1);
         self.back_up();
@@ -204,33 +230,39 @@ impl World {
         self.operator.backups.running.as_ref().is_some_and(|running| !running.is_finished())
     }
 
-    /// After all faults and the last record: all backups are checked against everything that is known now, and one more
-    /// must succeed and have every record.
+    /// Checks all backups again, against everything that is known at the end of the run. Then takes
+    /// one more backup, which must succeed and have every record, unless the store has lost an
+    /// object. All faults and all writes must have ended.
     pub(crate) async fn back_up_everything(&mut self) {
-        self.operator.backups.place.set_faults(Faults::default());
+        self.operator.backups.storage.set_faults(Faults::default());
         if let Some(running) = self.operator.backups.running.take()
             && timeout(END_MAX, running).await.is_err()
         {
-            return self.event_log.find("a backup does not finish");
+            self.event_log.report("a backup does not finish");
+            return;
         }
-        self.operator.backups.saved.borrow().iter().for_each(|saved| saved.check(&self.shared));
+        for saved in self.operator.backups.saved.borrow().iter() {
+            saved.check(&self.shared);
+        }
         if self.operator.loss.is_some() {
             return;
         }
-        // Lets time pass, so that two backups have different timestamps.
-        self.pass(LOOK).await;
+
+        self.run_for(LAST_BACKUP_DELAY).await;
         let last = timeout(END_MAX, self.operator.backups.take(&self.shared)).await;
         let last = match last.unwrap_or_else(|_| Err("it does not finish".to_owned())) {
             Ok(last) => last,
             Err(why) => {
-                return self.event_log.find(format!("a backup fails without faults: {why}"));
+                self.event_log.report(format!("a backup fails without faults: {why}"));
+                return;
             }
         };
-        for (place, Partition { claimed, .. }) in &last.partitions {
-            let end = self.known_end(place);
+
+        for (tp, Partition { claimed, .. }) in &last.partitions {
+            let end = self.known_end(tp);
             if claimed.end < end {
                 self.event_log
-                    .find(format!("the last backup has {claimed:?} of {place}, not {end}"));
+                    .report(format!("the last backup has {claimed:?} of {tp}, not {end}"));
             }
         }
     }
@@ -241,15 +273,20 @@ impl World {
         if saved.is_empty() || self.event_log.has_findings() {
             return;
         }
-        self.homes.iter_mut().for_each(|home| home.kill(&self.network));
+        for machine in &mut self.machines {
+            machine.kill(&self.network);
+        }
+
         let features = Features { tiering: self.site.features.tiering, ..Features::default() };
-        let mut new =
+        let mut new_world =
             Self::new(self.random.next_u64(), features, self.event_log.with_prefix("new: "));
-        (0..new.homes.len()).for_each(|node| new.start(node));
-        if new.gather().await {
-            new.restore(&self.operator.backups, self.random.one(&saved)).await
+        for node in 0..new_world.machines.len() {
+            new_world.start(node);
+        }
+        if new_world.recover_fully().await {
+            new_world.restore(&self.operator.backups, self.random.one(&saved)).await;
         } else {
-            new.event_log.find("a new cluster does not serve")
+            new_world.event_log.report("a new cluster does not serve");
         }
     }
 
@@ -257,37 +294,42 @@ impl World {
     async fn restore(&mut self, backups: &Backups, saved: &Saved) {
         self.event_log.note(format!("the backup {} is restored", saved.name));
         let mut cluster = self.shared.tool(RETRIES_MAX);
-        let store = backups.place.store();
+        let store = backups.storage.store();
         let name = saved.name.clone();
         let now = backups.clock.now();
         let restoring = task::spawn(async move {
             restore(&mut cluster, &store, Some(&name), ".*", Some(2), now).await
         });
+
         let has_fault = self.random.below(3) == 0;
         if has_fault {
             self.pause(300).await;
             self.step(Step::Stop).await;
-            self.gather().await;
+            self.recover_fully().await;
         }
+
         match timeout(END_MAX, restoring).await {
             Ok(Ok(Ok(()))) => self.event_log.count(Event::Restore, 1),
             Ok(Ok(Err(why))) if has_fault => {
                 return self.event_log.note(format!("the restore fails: {why}"));
             }
-            ended => return self.event_log.find(format!("a restore ends with {ended:?}")),
+            ended => return self.event_log.report(format!("a restore ends with {ended:?}")),
         }
-        let mut client = Client::aside("judge", &self.shared);
-        let filled = saved.partitions.iter().filter(|(_, one)| !one.records.is_empty());
-        for (place, Partition { records, .. }) in filled {
-            let read = self.read_up_to(&mut client, place, records.len() as Offset).await;
-            let Some(found) = read else { return };
-            if !found.values().eq(records.iter().map(|(_, value)| value)) {
-                let found = found.len();
+
+        let mut client = Client::for_task("judge", &self.shared);
+        for (tp, Partition { records, .. }) in &saved.partitions {
+            if records.is_empty() {
+                continue;
+            }
+            let read = self.read_up_to(&mut client, tp, records.len() as Offset).await;
+            let Some(restored) = read else { return };
+            if !restored.values().eq(records.iter().map(|(_, value)| value)) {
+                let found = restored.len();
                 let saved = records.len();
                 self.event_log
-                    .find(format!("{place} has {found} records, not the {saved} saved ones"));
+                    .report(format!("{tp} has {found} records, not the {saved} saved ones"));
             }
-            self.event_log.count(Event::RestoredRecord, found.len());
+            self.event_log.count(Event::RestoredRecord, restored.len());
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::counts::Event;
-use crate::home::Home;
+use crate::home::Machine;
 use crate::world::World;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_log::files::{Durability, Files, replace};
@@ -29,7 +29,8 @@ const AGE_MIN: Duration = Duration::from_secs(8);
 const START_MAX: Duration = Duration::from_secs(20);
 /// How long a cluster started from old disk copies runs once it serves: time for four object store sweeps.
 const SWEEPS: Duration = Duration::from_secs(7);
-const LOOK: Duration = Duration::from_millis(500);
+/// How often the nodes are checked while waiting for them to serve.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The disks of all nodes at one moment.
 pub(super) struct Copies {
@@ -46,22 +47,33 @@ impl World {
         self.event_log.note("all disks are copied");
         self.event_log.count(Event::DiskCopy, 1);
         self.operator.copies = Some(Copies {
-            disks: self.homes.iter().map(|home| (home.id, home.files().after_kill())).collect_map(),
+            disks: self
+                .machines
+                .iter()
+                .map(|machine| (machine.id, machine.files().after_kill()))
+                .collect_map(),
             taken: Instant::now(),
-            node_with_damage: self.node_with_damage.map(|node| self.homes[node].id),
+            node_with_damage: self.node_with_damage.map(|node| self.machines[node].id),
         });
         if is_stopped {
-            (0..self.homes.len()).for_each(|node| self.start(node));
+            self.start_all_nodes();
         }
     }
 
-    /// Stops all nodes gracefully, if they are in sync. False if not.
+    fn start_all_nodes(&mut self) {
+        for node in 0..self.machines.len() {
+            self.start(node);
+        }
+    }
+
+    /// Stops all nodes gracefully, if all replicas are in sync. Returns whether it has stopped
+    /// them.
     async fn stop_all(&mut self) -> bool {
-        if !self.is_whole() {
+        if !self.is_fully_in_sync() {
             return false;
         }
         self.event_log.note("all nodes stop");
-        together(self.homes.iter_mut().map(|home| home.stop(&self.network))).await;
+        together(self.machines.iter_mut().map(|machine| machine.stop(&self.network))).await;
         true
     }
 
@@ -71,63 +83,74 @@ impl World {
             self.copy_disks().await;
         }
         let Some(taken) = self.operator.copies.as_ref().map(|copies| copies.taken) else { return };
-        self.homes.iter().for_each(Home::repair_store);
-        self.pass(AGE_MIN.saturating_sub(taken.elapsed())).await;
-        if !self.gather().await || !self.stop_all().await {
+        for machine in &self.machines {
+            machine.repair_store();
+        }
+        self.run_for(AGE_MIN.saturating_sub(taken.elapsed())).await;
+        if !self.recover_fully().await || !self.stop_all().await {
             return;
         }
+
+        // The old cluster gets a network of its own, where no client can reach it.
         let Some(copies) = &self.operator.copies else { return };
         self.event_log.note(format!("the cluster runs from copies of {:?} ago", taken.elapsed()));
         let network = Network::new(self.random.next_u64());
-        let mut present = Vec::new();
-        for home in &mut self.homes {
-            present.push(home.files().after_kill());
-            let Some(copy) = copies.disks.get(&home.id) else { continue };
-            home.put_back(&network, copy);
-            if let Err(error) = home.start(&network) {
+        let mut current_disks = Vec::new();
+        for machine in &mut self.machines {
+            current_disks.push(machine.files().after_kill());
+            let Some(copy) = copies.disks.get(&machine.id) else { continue };
+            machine.put_back(&network, copy);
+            if let Err(error) = machine.start(&network) {
                 self.event_log
-                    .note(format!("the copy of node {} does not start: {error}", home.id));
+                    .note(format!("the copy of node {} does not start: {error}", machine.id));
             }
         }
+
         let began = Instant::now();
-        let serves = |home: &Home| home.node.is_none() || home.serves();
-        while began.elapsed() < START_MAX && !self.homes.iter().all(serves) {
-            sleep(LOOK).await;
+        let serves = |machine: &Machine| machine.node.is_none() || machine.serves();
+        while began.elapsed() < START_MAX && !self.machines.iter().all(serves) {
+            sleep(POLL_INTERVAL).await;
         }
-        self.event_log.count(Event::OldCluster, usize::from(self.homes.iter().all(serves)));
+        self.event_log.count(Event::OldCluster, usize::from(self.machines.iter().all(serves)));
         sleep(SWEEPS).await;
+
         self.event_log.note("the present disks return");
-        for (home, files) in self.homes.iter_mut().zip(&present) {
-            home.put_back(&network, files);
+        for (machine, files) in self.machines.iter_mut().zip(&current_disks) {
+            machine.put_back(&network, files);
         }
         self.bucket.forget();
-        (0..self.homes.len()).for_each(|node| self.start(node));
+        self.start_all_nodes();
     }
 
-    /// One node dies, and starts from the copies of its disks.
+    /// Kills one node and starts it from the copies of its disks, if it may lose records. If there
+    /// are no copies yet, only takes them.
     pub(crate) async fn start_from_old_disks(&mut self) {
         if self.operator.copies.is_none() {
             return self.copy_disks().await;
         }
-        let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.homes.len()));
-        if !self.gather().await || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
+        let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.machines.len()));
+        if !self.recover_fully().await
+            || !self.may_lose(node)
+            || self.machines[node].is_sole_keeper()
+        {
             return;
         }
-        let id = self.homes[node].id;
-        let copies = self.operator.copies.as_ref();
-        let Some((old, node_with_damage)) =
-            copies.and_then(|all| Some((all.disks.get(&id)?, all.node_with_damage)))
-        else {
-            return;
-        };
-        let rest = if self.homes[node].is_controller() { self.homes[node].files() } else { old };
-        let files = with_directories(rest, old, self.site.disks());
+
+        let id = self.machines[node].id;
+        let Some(copies) = &self.operator.copies else { return };
+        let Some(old) = copies.disks.get(&id) else { return };
+        let is_copy_damaged = copies.node_with_damage == Some(id);
+        // A controller keeps its current metadata log, or it would forget its votes.
+        let base =
+            if self.machines[node].is_controller() { self.machines[node].files() } else { old };
+        let files = with_directories(base, old, self.site.disks());
+
         self.mark_losing_records(node);
-        self.node_with_damage = (node_with_damage == Some(id)).then_some(node);
+        self.node_with_damage = is_copy_damaged.then_some(node);
         self.event_log.note(format!("node {id} gets old copies of its disks"));
         self.event_log.count(Event::OldDisk, 1);
-        self.homes[node].put_back(&self.network, &files.expect("memory can be copied"));
-        if !self.homes[node].is_controller() {
+        self.machines[node].put_back(&self.network, &files.expect("memory can be copied"));
+        if !self.machines[node].is_controller() {
             self.metadata.forget(id);
         }
         self.pause(1_000).await;
@@ -146,25 +169,27 @@ pub(crate) fn with_directories(
     for directory in directories.iter().map(Path::new) {
         files.remove_dir(directory)?;
         files.fsync_dir(root)?;
-        copy_directory((old, directory), (&files, directory))?;
+        copy_directory(old, directory, &files, directory)?;
     }
     files.fsync_dir(root)?;
     Ok(files)
 }
 
-/// Copies a directory of one machine to a new one on another.
+/// Copies the directory `source` of the machine `from` to the new directory `target` of `to`.
 pub(crate) fn copy_directory(
-    (from, source): (&MemoryFiles, &Path),
-    (to, target): (&MemoryFiles, &Path),
+    from: &MemoryFiles,
+    source: &Path,
+    to: &MemoryFiles,
+    target: &Path,
 ) -> io::Result<()> {
     to.create_dir(target)?;
     for entry in from.list(source)? {
         let old = source.join(&entry.name);
         let new = target.join(&entry.name);
         if entry.is_dir {
-            copy_directory((from, &old), (to, &new))?
+            copy_directory(from, &old, to, &new)?;
         } else {
-            replace(to, &new, &from.read(&old)?, Durability::Content)?
+            replace(to, &new, &from.read(&old)?, Durability::Content)?;
         }
     }
     to.fsync_dir(target)

@@ -19,14 +19,14 @@ fn reach(features: Features, aims: &'static [(Step, Event)], besides: &[Event]) 
     let mut turns = 0..100;
     let steps = Box::new(move |counts: &Counts| {
         let turn = turns.next()?;
-        let (step, _) = aims.iter().find(|(_, event)| counts.of(*event) == 0)?;
+        let (step, _) = aims.iter().find(|(_, event)| counts.get(*event) == 0)?;
         // A step that has missed its condition needs some time before the next attempt.
         Some(if turn % 4 == 3 { Step::Wait } else { *step })
     });
     let counts = follow(plan(number("SEED").unwrap_or(0), None), Course { features, steps })
         .unwrap_or_else(|finding| panic!("{}", text(&finding)));
     for event in aims.iter().map(|(_, event)| event).chain(besides) {
-        assert!(counts.of(*event) > 0, "no {event:?}:\n{counts}");
+        assert!(counts.get(*event) > 0, "no {event:?}:\n{counts}");
     }
 }
 

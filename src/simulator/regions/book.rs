@@ -20,10 +20,10 @@ use vltava_protocol::wire::records::BatchBuilder;
 const KEYS: usize = 16;
 
 /// The partition and the first offset of a batch.
-pub(crate) type Place = (PartitionId, Offset);
+pub(crate) type BatchPosition = (PartitionId, Offset);
 
 /// The batches of one history of the topic.
-pub(super) type Entries = BTreeMap<Place, Entry>;
+pub(super) type Entries = BTreeMap<BatchPosition, Entry>;
 
 /// Whether a reader of committed records gets a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +51,17 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
+    /// Moves the batch's timestamp back by `by_ms`.
     pub(super) const fn aged(mut self, by_ms: Millis) -> Self {
         self.timestamp -= by_ms;
         self
     }
 
+    /// Encodes the batch for a producer with this epoch and sequence number.
     pub(crate) fn bytes(&self, epoch: i16, sequence: i32, is_transactional: bool) -> Bytes {
-        let batch = BatchBuilder::new().producer(self.producer_id, epoch, sequence);
-        let mut batch = batch.transactional(is_transactional);
+        let mut batch = BatchBuilder::new()
+            .producer(self.producer_id, epoch, sequence)
+            .transactional(is_transactional);
         for value in &self.values {
             batch.append(self.timestamp, Some(key_of(value).as_bytes()), Some(value.as_bytes()));
         }
@@ -75,6 +78,7 @@ fn key_of(value: &str) -> String {
     number.map_or_else(|| value.to_owned(), |number| (number % KEYS).to_string())
 }
 
+/// An acknowledged batch.
 #[derive(Clone)]
 pub(super) struct Entry {
     batch: Batch,
@@ -91,30 +95,34 @@ pub(crate) struct Book {
     /// The batches that the cluster of the producers must have.
     entries: Entries,
     /// The committed records that the producers' cluster lacks, and that must be readable somewhere else.
-    owed: BTreeMap<String, Place>,
+    owed: BTreeMap<String, BatchPosition>,
     /// The number of record values generated so far. Each is sent in one batch only.
-    values: usize,
+    value_count: usize,
 }
 
 impl Book {
     pub(super) fn new(event_log: EventLog, is_compacted: bool) -> Self {
-        let clock = Clock::simulated(BEGINNING, 0);
-        let entries = Entries::new();
-        let owed = BTreeMap::new();
-        Self { event_log, clock, is_compacted, entries, owed, values: 0 }
+        Self {
+            event_log,
+            clock: Clock::simulated(BEGINNING, 0),
+            is_compacted,
+            entries: Entries::new(),
+            owed: BTreeMap::new(),
+            value_count: 0,
+        }
     }
 
     /// A batch of `count` new values.
     pub(crate) fn draft(&mut self, producer_id: i64, count: usize) -> Batch {
-        let numbers = self.values..self.values + count;
-        self.values += count;
+        let numbers = self.value_count..self.value_count + count;
+        self.value_count += count;
         let values = numbers.map(|number| format!("{producer_id}/{number}")).collect();
         let timestamp = self.clock.now();
         let made_at = Instant::now();
         Batch { producer_id, values, tombstone: None, timestamp, made_at }
     }
 
-    /// A batch of one new value, which no later one replaces.
+    /// A batch of one new value with a key of its own, so that no later value replaces it.
     pub(crate) fn draft_with_own_key(&mut self, producer_id: i64) -> Batch {
         let mut batch = self.draft(producer_id, 1);
         batch.values[0].push_str("/single");
@@ -127,52 +135,73 @@ impl Book {
     }
 
     /// Records an acknowledged batch.
-    pub(crate) fn enter(&mut self, place: Place, batch: Batch, fate: Fate, now: Instant) {
+    pub(crate) fn enter(
+        &mut self,
+        position: BatchPosition,
+        batch: Batch,
+        fate: Fate,
+        now: Instant,
+    ) {
         self.event_log.count(Event::MirroredWrite, batch.values.len());
-        if let Some(old) = self.entries.get(&place) {
-            self.event_log.find(format!(
+        if let Some(old) = self.entries.get(&position) {
+            self.event_log.report(format!(
                 "{TOPIC}-{}@{} is acknowledged for {:?}, and has {:?}",
-                place.0, place.1, batch.values, old.batch.values
+                position.0, position.1, batch.values, old.batch.values
             ));
         }
-        self.entries.insert(place, Entry { batch, fate, acknowledged_at: now });
+        self.entries.insert(position, Entry { batch, fate, acknowledged_at: now });
     }
 
-    /// Records the outcome of the transaction that wrote the batches at `places`.
-    pub(crate) fn decide(&mut self, places: &[Place], fate: Fate) {
-        for place in places {
-            self.entries.entry(*place).and_modify(|entry| entry.fate = fate);
+    /// Records the outcome of the transaction that wrote the batches at `positions`.
+    pub(crate) fn decide(&mut self, positions: &[BatchPosition], fate: Fate) {
+        for position in positions {
+            self.entries.entry(*position).and_modify(|entry| entry.fate = fate);
         }
     }
 
-    /// Checks a graceful stop that was requested at `asked_at`. The source confirmed its end offsets later than that,
-    /// and later than any mirrored batch was made. Everything that was acknowledged until then must have been mirrored
-    /// too. Without `is_in_order` the stop itself has reported that producers went on, and only `asked_at` counts.
-    pub(super) fn check_order(&self, stops: &[Stop], asked_at: Instant, is_in_order: bool) {
-        let has_arrived = |place: &Place| place.1 < stops[place.0 as usize].at.offset;
-        let arrived = self.entries.iter().filter(|(place, _)| is_in_order && has_arrived(place));
-        let until = arrived.map(|(_, entry)| entry.batch.made_at).fold(asked_at, Ord::max);
-        let mut lost = self.entries.iter().filter(|(place, _)| !has_arrived(place));
-        if let Some(((partition, offset), _)) = lost.find(|(_, it)| it.acknowledged_at < until) {
-            self.event_log.find(format!(
+    /// Checks that a graceful stop, requested at `asked_at`, has lost nothing that was acknowledged
+    /// in time, and has aborted no transaction.
+    ///
+    /// The source confirmed its end offsets later than `asked_at`, and later than any mirrored
+    /// batch was made. Everything that was acknowledged until then must have been mirrored too.
+    /// Without `is_in_order` the stop itself has reported that producers went on, and only
+    /// `asked_at` counts.
+    pub(super) fn check_graceful_stop(&self, stops: &[Stop], asked_at: Instant, is_in_order: bool) {
+        let is_mirrored =
+            |&(partition, offset): &BatchPosition| offset < stops[partition as usize].at.offset;
+        let confirmed_after = self
+            .entries
+            .iter()
+            .filter(|(position, _)| is_in_order && is_mirrored(position))
+            .map(|(_, entry)| entry.batch.made_at)
+            .fold(asked_at, Ord::max);
+
+        let lost = self.entries.iter().find(|(position, entry)| {
+            !is_mirrored(position) && entry.acknowledged_at < confirmed_after
+        });
+        if let Some(((partition, offset), _)) = lost {
+            self.event_log.report(format!(
                 "a graceful stop loses {TOPIC}-{partition}@{offset}, which was acknowledged in time"
             ));
         }
         if stops.iter().any(|stop| stop.aborted_count > 0) {
-            self.event_log.find(format!("a graceful stop aborts transactions: {stops:?}"));
+            self.event_log.report(format!("a graceful stop aborts transactions: {stops:?}"));
         }
     }
 
     /// Updates the expected batches by the losses that the mirror's stop reports for a partition, and no others.
-    pub(super) fn apply(&mut self, partition: PartitionId, stop: &Stop) {
+    pub(super) fn apply_stop(&mut self, partition: PartitionId, stop: &Stop) {
         let lost = self.entries.range((partition, stop.at.offset)..(partition + 1, 0));
-        self.event_log.count(Event::NamedLoss, lost.map(|(_, it)| it.batch.values.len()).sum());
+        self.event_log
+            .count(Event::NamedLoss, lost.map(|(_, entry)| entry.batch.values.len()).sum());
         self.event_log.count(Event::NamedAbort, stop.aborted_count);
-        self.owe(|place| place.0 == partition && place.1 >= stop.at.offset);
-        self.entries.retain(|place, _| place.0 != partition || place.1 < stop.at.offset);
-        for &(id, first) in &stop.aborted {
+
+        self.owe(|position| position.0 == partition && position.1 >= stop.at.offset);
+        self.entries.retain(|position, _| position.0 != partition || position.1 < stop.at.offset);
+
+        for &(producer_id, first) in &stop.aborted {
             let later = self.entries.range_mut((partition, first)..(partition + 1, 0));
-            for (_, entry) in later.filter(|(_, entry)| entry.batch.producer_id == id) {
+            for (_, entry) in later.filter(|(_, entry)| entry.batch.producer_id == producer_id) {
                 entry.fate = Fate::Hidden;
             }
         }
@@ -183,8 +212,9 @@ impl Book {
         self.entries.clone()
     }
 
-    /// Forgets the batches from these offsets on: the operator has destroyed their last copy.
-    pub(super) fn cut(&mut self, ends: &[Offset]) {
+    /// Forgets each partition's batches from its offset in `ends` on: the operator has destroyed
+    /// their last copy.
+    pub(super) fn forget_from(&mut self, ends: &[Offset]) {
         self.entries.retain(|(partition, offset), _| *offset < ends[*partition as usize]);
     }
 
@@ -207,12 +237,15 @@ impl Book {
         self.owe(|(partition, offset)| *offset < ends[*partition as usize]);
     }
 
-    fn owe(&mut self, is_meant: impl Fn(&Place) -> bool) {
-        let meant =
-            self.entries.iter().filter(|(place, it)| it.fate == Fate::Visible && is_meant(place));
-        for ((partition, first), entry) in meant {
-            let places = (*first..).map(|offset| (*partition, offset));
-            self.owed.extend(entry.batch.values.iter().cloned().zip(places));
+    /// Requires the committed records of the selected batches to stay readable somewhere.
+    fn owe(&mut self, is_selected: impl Fn(&BatchPosition) -> bool) {
+        for (position, entry) in &self.entries {
+            if entry.fate != Fate::Visible || !is_selected(position) {
+                continue;
+            }
+            let (partition, first) = *position;
+            let positions = (first..).map(|offset| (partition, offset));
+            self.owed.extend(entry.batch.values.iter().cloned().zip(positions));
         }
     }
 
@@ -222,12 +255,19 @@ impl Book {
         partition: PartitionId,
         found: &[(Offset, String)],
     ) -> Vec<(Offset, String)> {
-        let values: BTreeSet<_> = found.iter().map(|(_, value)| value).collect();
-        let is_missing = |(value, place): &(&String, &Place)| {
-            let later = found.iter().filter(|(offset, _)| *offset > place.1).map(|it| &it.1);
-            place.0 == partition && !values.contains(value) && !self.is_replaced(value, later)
-        };
-        self.owed.iter().filter(is_missing).map(|(value, place)| (place.1, value.clone())).collect()
+        let found_values: BTreeSet<_> = found.iter().map(|(_, value)| value).collect();
+        let mut missing = Vec::new();
+        for (value, &(owed_partition, owed_offset)) in &self.owed {
+            if owed_partition != partition || found_values.contains(value) {
+                continue;
+            }
+            let later =
+                found.iter().filter(|(offset, _)| *offset > owed_offset).map(|(_, value)| value);
+            if !self.is_replaced(value, later) {
+                missing.push((owed_offset, value.clone()));
+            }
+        }
+        missing
     }
 
     /// Whether compaction may remove `value` because one of the `later` values has the same key.
@@ -235,8 +275,9 @@ impl Book {
         self.is_compacted && later.any(|other| key_of(other) == key_of(value))
     }
 
-    /// Compares all that a reader of committed records has found in a partition. It must have found those at the
-    /// offsets `required`. Returns the first difference.
+    /// Compares the expected batches of a partition with all records that a `read_committed` reader
+    /// has `found` there, and describes the first difference. Only the records at the offsets
+    /// `required` must be present. No value may occur twice.
     pub(super) fn difference(
         &self,
         partition: PartitionId,
@@ -263,8 +304,10 @@ impl Book {
                 return Some(format!("{TOPIC}-{partition}@{offset} {wrong}"));
             }
         }
+
         let mut seen = BTreeSet::new();
-        let (offset, value) = found.iter().find(|(_, it)| !it.is_empty() && !seen.insert(*it))?;
+        let (offset, value) =
+            found.iter().find(|(_, value)| !value.is_empty() && !seen.insert(*value))?;
         Some(format!("{TOPIC}-{partition}@{offset} has {value} a second time"))
     }
 }
@@ -289,7 +332,7 @@ mod tests {
             let batch = book.draft(producer_id, 1);
             book.enter((0, offset), batch, Fate::Visible, Instant::now());
         }
-        book.apply(0, &stop(2, vec![(8, 1)]));
+        book.apply_stop(0, &stop(2, vec![(8, 1)]));
         let is_wrong = |found: &[(Offset, &str)]| {
             let found = found.iter().map(|(offset, value)| (*offset, (*value).to_owned()));
             book.difference(0, &found.collect(), 0..Offset::MAX).is_some()
@@ -331,7 +374,7 @@ mod tests {
                 let batch = book.draft(7, 1);
                 book.enter((partition, 0), batch, Fate::Visible, Instant::now());
             }
-            book.check_order(&ends.map(|end| stop(end, Vec::new())), asked_at, true);
+            book.check_graceful_stop(&ends.map(|end| stop(end, Vec::new())), asked_at, true);
             assert_eq!(event_log.has_findings(), is_wrong, "{ends:?}");
         }
     }

@@ -24,61 +24,68 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The open logs of a partition, each with its node.
 pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
-    let place = TopicPartition::new(topic_in(world), partition);
-    let mut found = Vec::new();
-    for home in &world.homes {
-        let Some(node) = &home.node else { continue };
-        for replica in node.replicas().all().iter().filter(|replica| replica.name == place) {
-            found.extend(replica.open_view().map(|view| (home.id, view)));
+    let tp = TopicPartition::new(topic_in(world), partition);
+    let mut views = Vec::new();
+    for machine in &world.machines {
+        let Some(node) = &machine.node else { continue };
+        for replica in node.replicas().all().iter().filter(|replica| replica.name == tp) {
+            views.extend(replica.open_view().map(|view| (machine.id, view)));
         }
     }
-    found
+    views
 }
 
 /// Whether these clusters are healthy, and all their replicas of a partition have the same end offset, and know it as
 /// committed.
 pub(super) fn are_caught_up(worlds: &[&World]) -> bool {
-    let is_fully_caught_up = |partition: PartitionId| {
-        let all: Vec<_> = worlds.iter().flat_map(|world| views(world, partition)).collect();
-        let end = all.iter().map(|(_, view)| view.log_end_offset()).max();
-        all.len() == worlds.len() * NODES as usize
-            && all.iter().all(|(_, view)| Some(view.high_watermark()) == end)
-    };
-    worlds.iter().all(|world| world.is_whole()) && (0..PARTITIONS).all(is_fully_caught_up)
+    worlds.iter().all(|world| world.is_fully_in_sync())
+        && (0..PARTITIONS).all(|partition| is_partition_caught_up(worlds, partition))
+}
+
+fn is_partition_caught_up(worlds: &[&World], partition: PartitionId) -> bool {
+    let replicas: Vec<_> = worlds.iter().flat_map(|world| views(world, partition)).collect();
+    let end = replicas.iter().map(|(_, view)| view.log_end_offset()).max();
+    replicas.len() == worlds.len() * NODES as usize
+        && replicas.iter().all(|(_, view)| Some(view.high_watermark()) == end)
 }
 
 /// The highest offset that a replica knows as committed, by partition.
 pub(super) fn ends(world: &World) -> Vec<Offset> {
-    let end = |at| views(world, at).iter().map(|(_, view)| view.high_watermark()).max();
-    (0..PARTITIONS).map(|partition| end(partition).unwrap_or(0)).collect()
+    (0..PARTITIONS)
+        .map(|partition| {
+            views(world, partition).iter().map(|(_, view)| view.high_watermark()).max().unwrap_or(0)
+        })
+        .collect()
 }
 
 /// Whether a cluster has deleted the first records of a partition.
 pub(super) fn has_deleted(world: &World) -> bool {
-    let mut all = (0..PARTITIONS).flat_map(|partition| views(world, partition));
-    all.any(|(_, view)| view.log_start_offset() > 0)
+    (0..PARTITIONS)
+        .flat_map(|partition| views(world, partition))
+        .any(|(_, view)| view.log_start_offset() > 0)
 }
 
 /// The last committed batch of a partition.
 pub(super) fn last_batch(world: &World, partition: PartitionId) -> Option<BatchHeader> {
-    let (_, view) = views(world, partition).into_iter().max_by_key(|it| it.1.high_watermark())?;
+    let (_, view) =
+        views(world, partition).into_iter().max_by_key(|(_, view)| view.high_watermark())?;
     let end = view.high_watermark();
-    let bytes = bytes_of(&view, end - 1..end);
+    let bytes = read_batches(&view, end - 1..end);
     split(&bytes).map_while(Result::ok).last().map(|batch| *batch.header())
 }
 
-/// The batches of a log that have these offsets, or those before the first that cannot be read.
-pub(super) fn bytes_of(view: &PartitionView, offsets: Range<Offset>) -> Vec<u8> {
+/// Reads the committed batches of a log at these offsets. Stops at the first that cannot be read.
+pub(super) fn read_batches(view: &PartitionView, offsets: Range<Offset>) -> Vec<u8> {
     let mut from = offsets.start.max(view.log_start_offset());
     let end = offsets.end;
-    let mut all = Vec::new();
+    let mut batches = Vec::new();
     while from < end {
         let read = view.read(from, READ_BYTES, true, view.high_watermark());
         let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { break };
         let before = from;
         for batch in split(&bytes).map_while(Result::ok) {
             if batch.header().base_offset < end {
-                all.extend_from_slice(batch.bytes());
+                batches.extend_from_slice(batch.bytes());
             }
             from = batch.header().next_offset();
         }
@@ -86,7 +93,7 @@ pub(super) fn bytes_of(view: &PartitionView, offsets: Range<Offset>) -> Vec<u8> 
             break;
         }
     }
-    all
+    batches
 }
 
 /// The producer and the first offset of each transaction that has no marker in `batches`, the oldest first.
@@ -105,66 +112,84 @@ fn open_transactions(batches: &[u8]) -> Vec<(i64, Offset)> {
     open
 }
 
+/// Whether `batches`, which are sorted by offset, include one that starts at `offset`.
+fn has_batch_at(batches: &[(Offset, Committed)], offset: Offset) -> bool {
+    batches.binary_search_by_key(&offset, |(base_offset, _)| *base_offset).is_ok()
+}
+
 impl Regions {
-    /// Keeps the newest metadata of each cluster.
+    /// Keeps the newest metadata of each cluster. In a run with planned switches, checks that the
+    /// topic does not take writes in both clusters.
     pub(super) fn note_images(&mut self) {
         for world in [&self.source, &self.destination] {
-            let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
+            let nodes = world.machines.iter().filter_map(|machine| machine.node.as_ref());
             let newest = &mut self.images[usize::from(world.site.subnet)];
             let images = nodes.map(|node| node.image()).chain(newest.take());
             *newest = images.max_by_key(|image| image.provenance.offset);
         }
+
         if self.story.is_planned
             && self.takes_writes(&self.source)
             && self.takes_writes(&self.destination)
         {
-            self.event_log.find(format!("{TOPIC} takes writes in both clusters"));
+            self.event_log.report(format!("{TOPIC} takes writes in both clusters"));
         }
     }
 
     /// Checks the invariants of each cluster, and those between them.
-    pub(super) fn look(&mut self) -> Option<()> {
-        self.source.look();
-        self.destination.look();
+    pub(super) fn check_invariants(&mut self) -> Option<()> {
+        self.source.check_invariants();
+        self.destination.check_invariants();
         self.note_images();
+
         for (partition, stored) in self.stored().into_iter().enumerate() {
             if let Some(why) = stored.failure
                 && !self.may_fail
             {
-                self.destination.event_log.find(format!("{TOPIC}-{partition} has failed: {why}"));
+                self.destination.event_log.report(format!("{TOPIC}-{partition} has failed: {why}"));
             }
         }
         for (partition, end) in (0..).zip(&self.common_ends) {
             self.check_prefix(partition, *end);
         }
-        (!self.event_log.has_findings()).then_some(())
+        self.stop_on_finding()
+    }
+
+    /// Returns `None` if there is a finding, so that `?` ends the run.
+    pub(super) fn stop_on_finding(&self) -> Option<()> {
+        if self.event_log.has_findings() { None } else { Some(()) }
     }
 
     /// Compares the batches below `end` that both clusters were seen to commit.
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
         // Skips the pre-written old records: retention may have deleted them before they were ever checked.
         let start = self.history_ends[partition as usize].min(end);
-        let [mut theirs, ours] = [&self.source, &self.destination].map(|world| {
+        let [mut theirs, mut ours] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
             id.map(|id| world.replicas.committed(&id, start..end)).unwrap_or_default()
         });
-        // A hub may upload and delete a batch between two looks at its disks. In the end a consumer reads them all.
+
+        // A hub may upload and delete a batch between two checks of its disks. In the end a
+        // consumer reads them all.
         if self.story.is_hub {
-            theirs.retain(|one| ours.binary_search_by_key(&one.0, |other| other.0).is_ok());
+            theirs.retain(|(offset, _)| has_batch_at(&ours, *offset));
         }
-        // In a compacted topic only batches that both clusters have are compared: each compacts at its own times.
-        let shared = |all: &[(Offset, Committed)], others: &[(Offset, Committed)]| -> Vec<_> {
-            let has = |offset| others.binary_search_by_key(&offset, |other| other.0).is_ok();
-            all.iter().copied().filter(|one| !self.story.is_compacted || has(one.0)).collect()
-        };
-        let mut pairs = shared(&theirs, &ours).into_iter().zip(shared(&ours, &theirs));
-        if let Some((theirs, ours)) = pairs.find(|(one, other)| one != other) {
-            self.destination.event_log.find(format!(
+        // In a compacted topic only batches that both clusters have are compared: each compacts at
+        // its own times.
+        if self.story.is_compacted {
+            theirs.retain(|(offset, _)| has_batch_at(&ours, *offset));
+            ours.retain(|(offset, _)| has_batch_at(&theirs, *offset));
+        }
+
+        let difference = theirs.into_iter().zip(ours).find(|(theirs, ours)| theirs != ours);
+        if let Some((theirs, ours)) = difference {
+            self.destination.event_log.report(format!(
                 "{TOPIC}-{partition} has the batch {ours:?}, and the other cluster has {theirs:?}"
             ));
         }
     }
 
+    /// The newest metadata that a cluster has shown.
     pub(super) fn image(&self, world: &World) -> Option<&Image> {
         self.images[usize::from(world.site.subnet)].as_deref()
     }
@@ -182,8 +207,9 @@ impl Regions {
 
     /// Whether the destination's mirror says that its stop has lost nothing.
     pub(super) fn is_in_order(&self) -> bool {
-        let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
-        both.and_then(|(image, id)| mirrors::mirror_of(image, id)).is_some_and(|it| it.is_in_order)
+        let Some(image) = self.image(&self.destination) else { return false };
+        let Some(id) = self.topic_id(&self.destination) else { return false };
+        mirrors::mirror_of(image, id).is_some_and(|mirror| mirror.is_in_order)
     }
 
     /// Whether the destination's cluster link is set to truncate the mirror when the source loses records.
@@ -194,18 +220,21 @@ impl Regions {
 
     /// The stored mirror state of each partition in the destination cluster; empty without the topic.
     pub(super) fn stored(&self) -> Vec<Stored> {
-        let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
-        let Some((image, id)) = both else { return Vec::new() };
+        let Some(image) = self.image(&self.destination) else { return Vec::new() };
+        let Some(id) = self.topic_id(&self.destination) else { return Vec::new() };
         (0..PARTITIONS).map(|partition| mirrors::stored(image, id, partition)).collect()
     }
 
-    pub(super) fn is_whole(&self) -> bool {
-        self.source.is_whole() && self.destination.is_whole()
+    pub(super) fn is_fully_in_sync(&self) -> bool {
+        self.source.is_fully_in_sync() && self.destination.is_fully_in_sync()
     }
 
+    /// Whether both links and the source's topic exist, and the destination's topic if the operator
+    /// creates it.
     pub(super) fn is_set_up(&self) -> bool {
-        let has_link =
-            |world: &World| self.image(world).is_some_and(|it| mirrors::link(it, LINK).is_some());
+        let has_link = |world: &World| {
+            self.image(world).is_some_and(|image| mirrors::link(image, LINK).is_some())
+        };
         has_link(&self.source)
             && has_link(&self.destination)
             && self.topic_id(&self.source).is_some()
@@ -214,14 +243,16 @@ impl Regions {
 
     /// Whether the mirror runs, and its replicas have truncated all records of their own.
     pub(super) fn is_aligned(&self) -> bool {
-        self.phase() == Some(Phase::Mirroring) && self.stored().iter().all(|it| it.keep.is_none())
+        self.phase() == Some(Phase::Mirroring)
+            && self.stored().iter().all(|stored| stored.keep.is_none())
     }
 
     /// Whether all replicas of both clusters have the same end, and the source has no open transaction.
     pub(super) fn is_fully_caught_up(&self) -> bool {
-        let mut all = (0..PARTITIONS).flat_map(|partition| views(&self.source, partition));
         are_caught_up(&[&self.source, &self.destination])
-            && all.all(|(_, it)| !it.is_leader() || it.last_stable_offset() == it.high_watermark())
+            && (0..PARTITIONS).flat_map(|partition| views(&self.source, partition)).all(
+                |(_, view)| !view.is_leader() || view.last_stable_offset() == view.high_watermark(),
+            )
     }
 
     /// Records the end offset of each replica.
@@ -247,9 +278,10 @@ impl Regions {
             let name = view.topic_partition();
             let end = view.high_watermark();
             if end < stop.at.offset {
-                event_log.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
+                event_log.report(format!("node {node} ends at {end} in {name}, before {stop:?}"));
             }
-            let open = open_transactions(&bytes_of(&view, 0..stop.at.offset));
+
+            let open = open_transactions(&read_batches(&view, 0..stop.at.offset));
             // Compaction removes the records that stopping the mirror has aborted.
             let is_named = if self.story.is_compacted {
                 open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id))
@@ -257,10 +289,12 @@ impl Regions {
                 open == stop.aborted && open.len() == stop.aborted_count
             };
             if !is_named {
-                event_log.find(format!("{name} had the open transactions {open:?} at {stop:?}"));
+                event_log.report(format!("{name} had the open transactions {open:?} at {stop:?}"));
             }
-            if let Some((id, first)) = open_transactions(&bytes_of(&view, 0..end)).first() {
-                event_log.find(format!("the transaction of producer {id} at {name}@{first} hangs"));
+
+            if let Some((id, first)) = open_transactions(&read_batches(&view, 0..end)).first() {
+                event_log
+                    .report(format!("the transaction of producer {id} at {name}@{first} hangs"));
             }
         }
     }
@@ -271,18 +305,18 @@ impl Regions {
             let mut first: Option<Vec<u8>> = None;
             for world in [&self.source, &self.destination] {
                 for (node, view) in views(world, partition) {
-                    let bytes = bytes_of(&view, *start..view.high_watermark());
-                    let known = first.get_or_insert_with(|| bytes.clone());
-                    if *known != bytes {
-                        let at = known.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
-                        world.event_log.find(format!(
+                    let bytes = read_batches(&view, *start..view.high_watermark());
+                    let expected = first.get_or_insert_with(|| bytes.clone());
+                    if *expected != bytes {
+                        let at = expected.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
+                        world.event_log.report(format!(
                             "node {node} differs from the source in {TOPIC}-{partition}, at byte {at}"
                         ));
                     }
                 }
             }
             self.event_log
-                .count(Event::EqualLogs, usize::from(first.is_some_and(|it| !it.is_empty())));
+                .count(Event::EqualLogs, usize::from(first.is_some_and(|bytes| !bytes.is_empty())));
         }
     }
 }

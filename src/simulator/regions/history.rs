@@ -11,6 +11,7 @@ use crate::counts::Event;
 use crate::world::World;
 use vltava_protocol::types::{Millis, Offset};
 
+/// The age of the old records.
 const AGE_MS: Millis = 20 * DAY_MS;
 /// Longer than the time between two rounds of retention.
 const RETENTION_ROUND: Duration = Duration::from_secs(3);
@@ -19,11 +20,11 @@ impl Regions {
     /// Writes the old records, and starts the mirror. No producer runs yet, so no segment has newer records too.
     pub(super) async fn migrate_history(&mut self, history: History) -> Option<()> {
         self.event_log.count(Event::OtherDefaults, 1);
-        self.event_log.count(Event::OwnRetention, usize::from(self.story.excludes(1)));
+        self.event_log.count(Event::OwnRetention, usize::from(self.story.excludes_retention(1)));
         self.write_history().await?;
-        self.keeps_history = [true, !self.story.excludes(1) || history.is_archive];
+        self.keeps_history = [true, !self.story.excludes_retention(1) || history.is_archive];
         self.start_mirror().await?;
-        self.reach("the old records in the mirror", None, 0, Self::is_fully_caught_up).await?;
+        self.wait_until("the old records in the mirror", Self::is_fully_caught_up).await?;
         self.await_retention().await?;
         self.read_back(&self.destination).await?;
         match history.expiry {
@@ -32,6 +33,7 @@ impl Regions {
         }
     }
 
+    /// Writes two batches of old records to each partition of the source.
     async fn write_history(&mut self) -> Option<()> {
         for partition in (0..PARTITIONS).cycle().take(2 * PARTITIONS as usize) {
             let count = 1 + self.random.below(3);
@@ -41,16 +43,19 @@ impl Regions {
         Some(())
     }
 
+    /// Makes the source delete its old records, and lets the mirror catch up. With `is_missed`, the
+    /// source first gets more old records while the mirror is held, which the mirror never sees.
     async fn expire_history(&mut self, expiry: Expiry, is_missed: bool) -> Option<()> {
         if is_missed {
             self.event_log.count(Event::PauseBeyondRetention, 1);
-            self.hold().await?;
+            self.hold_mirror().await?;
             let copied = self.history_ends.clone();
             self.write_history().await?;
-            self.book.borrow_mut().cut(&copied);
+            self.book.borrow_mut().forget_from(&copied);
         }
+
         self.source.event_log.note(format!("the old records expire by {expiry:?}"));
-        self.keeps_history = [false, self.story.excludes(1) && self.keeps_history[1]];
+        self.keeps_history = [false, self.story.excludes_retention(1) && self.keeps_history[1]];
         let order = match expiry {
             Expiry::Time => {
                 self.set_clocks(15 * DAY_MS);
@@ -59,27 +64,33 @@ impl Regions {
             Expiry::Setting => Some(Order::ShortenRetention),
         };
         self.event_log.count(Event::ChangedSetting, usize::from(order.is_some()));
-        self.reach("retention at the source", order, 0, |it| it.has_dropped_history(&it.source))
-            .await?;
+        self.reach("retention at the source", order, 0, |regions| {
+            regions.has_dropped_history(&regions.source)
+        })
+        .await?;
+
         self.append_to_all().await?;
-        self.release().await?;
+        self.release_mirror().await?;
         self.catch_up().await
     }
 
     /// Waits until the mirror has deleted the old records if it is meant to, and gives it the time to do so if not.
     async fn await_retention(&mut self) -> Option<()> {
         if self.must_keep_history(&self.destination) {
-            return self.pass(RETENTION_ROUND).await;
+            return self.run_for(RETENTION_ROUND).await;
         }
-        self.reach("retention in the mirror", None, 0, |it| it.has_dropped_history(&it.destination))
-            .await
+        self.wait_until("retention in the mirror", |regions| {
+            regions.has_dropped_history(&regions.destination)
+        })
+        .await
     }
 
+    /// Whether a cluster is healthy, and all its replicas have deleted the old records.
     fn has_dropped_history(&self, world: &World) -> bool {
-        let has_dropped = |(partition, end): (_, &Offset)| {
-            views(world, partition).iter().all(|(_, view)| view.log_start_offset() >= *end)
-        };
-        world.is_whole() && (0..).zip(&self.history_ends).all(has_dropped)
+        world.is_fully_in_sync()
+            && (0..).zip(&self.history_ends).all(|(partition, end)| {
+                views(world, partition).iter().all(|(_, view)| view.log_start_offset() >= *end)
+            })
     }
 
     pub(super) fn must_keep_history(&self, world: &World) -> bool {
@@ -92,12 +103,18 @@ impl Regions {
         self.history_ends.iter().map(|end| if must_keep { 0 } else { *end }).collect()
     }
 
-    /// The failback has started. Unless its link excludes the retention, the old source gets that of the new one. It
-    /// may lose records that the new source has already deleted only if the operator has allowed it to truncate.
-    pub(super) fn inherit_retention(&mut self, has_more: bool) {
+    /// Updates whether the old source must keep the old records, once the failback has started.
+    ///
+    /// Unless its link excludes the retention, the old source gets the retention of the new one. If
+    /// it `has_older_records`, which the new source has already deleted, it may lose them only if
+    /// the operator has allowed it to truncate.
+    pub(super) fn inherit_retention(&mut self, has_older_records: bool) {
         let subnet = self.destination.site.subnet;
-        let is_refused = has_more && !self.has_truncated.get();
-        if !self.story.excludes(subnet) && !self.must_keep_history(&self.source) && !is_refused {
+        let is_refused = has_older_records && !self.has_truncated.get();
+        if !self.story.excludes_retention(subnet)
+            && !self.must_keep_history(&self.source)
+            && !is_refused
+        {
             self.keeps_history[usize::from(subnet)] = false;
         }
     }
@@ -106,7 +123,8 @@ impl Regions {
     pub(super) fn set_clocks(&self, by_ms: Millis) {
         self.event_log.note(format!("all clocks are set by {by_ms} ms"));
         self.book.borrow().clock.set_by(by_ms);
-        let homes = self.source.homes.iter().chain(&self.destination.homes);
-        homes.for_each(|home| home.clock.set_by(by_ms));
+        for machine in self.source.machines.iter().chain(&self.destination.machines) {
+            machine.clock.set_by(by_ms);
+        }
     }
 }

@@ -10,7 +10,9 @@ use crate::course::Step;
 use vltava_client::mirrors::Action;
 use vltava_protocol::mirrors::state::Phase;
 
+/// The name of the mirrored topic in the hub.
 pub(super) const TOPIC_AT_HUB: &str = "east.orders";
+/// The settings of the hub's link, which rename the topic and tier it.
 pub(super) const LINK_SETTINGS: [(&str, &str); 4] = [
     ("mirror.topic.prefix", "east."),
     ("mirror.topic.config.remote.storage.enable", "true"),
@@ -19,41 +21,58 @@ pub(super) const LINK_SETTINGS: [(&str, &str); 4] = [
 ];
 
 impl Regions {
-    /// Carries out the whole run.
-    pub(crate) async fn live_as_hub(mut self) -> Option<()> {
-        self.reach("healthy clusters", None, 0, Self::is_whole).await?;
+    /// Carries out the whole run of a hub, as the module's comment describes it.
+    pub(crate) async fn run_as_hub(mut self) -> Option<()> {
+        self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
         self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
         self.start_writers().await?;
         self.start_mirror().await?;
-        self.inject_faults(self.stretch).await?;
-        self.reach("records that are only in the object store", None, 0, Self::is_archived).await?;
+
+        self.inject_faults(self.steps_per_stretch).await?;
+        self.wait_until("records that are only in the object store", Self::is_archived).await?;
         self.destination.step(Step::InjectStoreFault).await;
-        self.inject_faults(2 * self.stretch).await?;
+        self.inject_faults(2 * self.steps_per_stretch).await?;
         self.destination.step(Step::Repair).await;
         self.end_writers().await?;
-        self.reach("the same ends on all replicas", None, 0, Self::is_fully_caught_up).await?;
+        self.wait_until("the same ends on all replicas", Self::is_fully_caught_up).await?;
 
+        // The source creates its topic anew.
         self.may_fail = true;
         self.common_ends.clear();
-        let has_topic = |it: &Self| it.topic_id(&it.source).is_some();
-        self.reach("a deletion", Some(Order::DeleteSource), 0, |it| !has_topic(it)).await?;
+        let has_topic = |regions: &Self| regions.topic_id(&regions.source).is_some();
+        self.reach("a deletion", Some(Order::DeleteSource), 0, |regions| !has_topic(regions))
+            .await?;
         self.settle().await?;
         self.reach("a new topic", Some(Order::SetUp), 0, has_topic).await?;
-        self.change(Action::StopNow, Phase::Stopped, self.stretch).await?;
+
+        self.change_phase(Action::StopNow, Phase::Stopped, self.steps_per_stretch).await?;
         self.settle().await?;
-        let has_decided = |it: &Self| {
-            it.phase() == Some(Phase::Mirroring)
-                && it.stored().iter().all(|it| it.failure.is_some() || it.keep.is_none())
+        let has_decided = |regions: &Self| {
+            regions.phase() == Some(Phase::Mirroring)
+                && regions
+                    .stored()
+                    .iter()
+                    .all(|stored| stored.failure.is_some() || stored.keep.is_none())
         };
-        self.reach("the refusal of the cut", Some(Order::Start), self.stretch, has_decided).await?;
-        self.reach("healthy clusters", None, 0, Self::is_whole).await?;
+        self.reach(
+            "the refusal of the cut",
+            Some(Order::Start),
+            self.steps_per_stretch,
+            has_decided,
+        )
+        .await?;
+
+        self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
         self.heal();
         self.read_back(&self.destination).await
     }
 
+    /// Whether in each partition a replica of the hub has deleted its first local segment.
     fn is_archived(&self) -> bool {
-        (0..PARTITIONS).all(|at| {
-            views(&self.destination, at).iter().any(|(_, view)| view.local_start_offset() > 0)
+        (0..PARTITIONS).all(|partition| {
+            views(&self.destination, partition)
+                .iter()
+                .any(|(_, view)| view.local_start_offset() > 0)
         })
     }
 }

@@ -21,24 +21,28 @@ impl Regions {
     pub(super) async fn lose_records(&mut self, loss: Loss) -> Option<()> {
         if loss.is_followed {
             self.event_log.count(Event::ChangedSetting, 1);
-            let is_known = |it: &Self| it.follows_losses() && it.destination.is_whole();
+            let is_known =
+                |regions: &Self| regions.follows_losses() && regions.destination.is_fully_in_sync();
             self.reach("a link that follows losses", Some(Order::FollowLosses), 0, is_known)
                 .await?;
         }
-        let (mirror_ends, left) = match loss.cause {
+
+        let (mirror_ends, remaining) = match loss.cause {
             Cause::UncleanElection => self.elect_uncleanly(loss).await?,
             Cause::Snapshot | Cause::Copy => self.restore_old_disks(loss).await?,
         };
         let starts = self.required_starts(&self.destination);
-        let mirrored = self.book.borrow_mut().replace(left, &starts);
+        let mirrored = self.book.borrow_mut().replace(remaining, &starts);
         if loss.is_covered {
-            self.cover(&mirror_ends).await?;
+            self.fill_source_to(&mirror_ends).await?;
         }
+
         if loss.is_followed {
             self.event_log.count(Event::FollowedLoss, 1);
-            self.release().await?;
+            self.release_mirror().await?;
         } else {
             self.await_failure(&mirror_ends).await?;
+            // The failed mirror is checked against the batches from before the loss.
             let restored = self.book.borrow_mut().swap(mirrored);
             self.check_kept(&mirror_ends)?;
             let mirrored = self.book.borrow_mut().swap(restored);
@@ -51,41 +55,49 @@ impl Regions {
                 return Some(());
             }
         }
+
         self.append_to_all().await?;
         self.catch_up().await?;
         self.start_writers().await
     }
 
-    /// Restarts the source from old disks. Returns the mirror's end offsets, and the batches that the source still has.
+    /// Restarts the source from old copies of its disks. Returns the mirror's end offsets, and the
+    /// batches that the source still has.
     async fn restore_old_disks(&mut self, loss: Loss) -> Option<(Vec<Offset>, Entries)> {
-        self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
+        self.wait_until("a healthy source", |regions| regions.source.is_fully_in_sync()).await?;
         self.source.event_log.note("the disks of all nodes are copied");
-        let copies: Vec<_> = self.source.homes.iter().map(|it| it.files().after_kill()).collect();
-        let left = self.book.borrow().entries();
+        let copies: Vec<_> =
+            self.source.machines.iter().map(|machine| machine.files().after_kill()).collect();
+        let remaining = self.book.borrow().entries();
         if loss.cause == Cause::Copy {
             self.source.node_with_loss = None;
-            self.source.homes.iter_mut().for_each(|home| home.kill(&self.source.network));
+            for machine in &mut self.source.machines {
+                machine.kill(&self.source.network);
+            }
         } else {
-            self.inject_faults(self.stretch / 2).await?;
+            self.inject_faults(self.steps_per_stretch / 2).await?;
         }
-        self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
+
+        self.wait_until("a healthy source", |regions| regions.source.is_fully_in_sync()).await?;
         self.write_doomed_records(loss).await?;
         self.kill_source();
         let mirror_ends = self.await_loss(loss).await?;
+
         self.source.event_log.note("all nodes start from the old copies of their disks");
         self.event_log.count(Event::SourceRestore, 1);
         let source = &mut self.source;
-        for (home, copy) in source.homes.iter_mut().zip(&copies) {
-            home.put_back(&source.network, copy);
+        for (machine, copy) in source.machines.iter_mut().zip(&copies) {
+            machine.put_back(&source.network, copy);
         }
+
         // The source's invariants are checked afresh from the restored state on.
         source.replicas = Replicas::new(source.event_log.clone());
         source.metadata = Metadata::new(source.event_log.clone());
         source.node_with_loss = None;
         self.images[usize::from(source.site.subnet)] = None;
         self.is_source_dead = false;
-        self.reach("a restored source", None, 0, |it| are_caught_up(&[&it.source])).await?;
-        Some((mirror_ends, left))
+        self.wait_until("a restored source", |regions| are_caught_up(&[&regions.source])).await?;
+        Some((mirror_ends, remaining))
     }
 
     /// Like `restore_old_disks`, by an unclean election. One replica misses the last records, one gets a new disk, and
@@ -93,9 +105,10 @@ impl Regions {
     /// as in Kafka.
     async fn elect_uncleanly(&mut self, loss: Loss) -> Option<(Vec<Offset>, Entries)> {
         self.end_writers().await?;
-        self.reach("a mirror that has caught up", None, 0, Self::is_fully_caught_up).await?;
+        self.wait_until("a mirror that has caught up", Self::is_fully_caught_up).await?;
+
         let mut nodes = [0, 1, 2];
-        let mut left = self.book.borrow().entries();
+        let mut remaining = self.book.borrow().entries();
         self.random.shuffle(&mut nodes);
         let [behind, wiped, last] = nodes;
         self.is_source_dead = true;
@@ -104,26 +117,31 @@ impl Regions {
         self.source.stop_node(wiped).await;
         let id = self.topic_id(&self.source);
         let source = &mut self.source;
-        source.homes[last].kill(&source.network);
-        source.homes[wiped].wipe(&source.network, source.site.disks());
+        source.machines[last].kill(&source.network);
+        source.machines[wiped].wipe(&source.network, source.site.disks());
         source.replicas.ignore(id);
+
         let mirror_ends = self.await_loss(loss).await?;
         self.event_log.count(Event::UncleanElection, 1);
-        [behind, wiped].into_iter().for_each(|node| self.source.start(node));
-        let leads = |it: &Self| {
-            (0..PARTITIONS).all(|at| views(&it.source, at).iter().any(|(_, it)| it.is_leader()))
+        self.source.start(behind);
+        self.source.start(wiped);
+        let leads = |regions: &Self| {
+            (0..PARTITIONS).all(|partition| {
+                views(&regions.source, partition).iter().any(|(_, view)| view.is_leader())
+            })
         };
         self.reach("an unclean election", Some(Order::ElectUncleanly), 0, leads).await?;
         self.is_source_dead = false;
-        self.reach("a source that has recovered", None, 0, |it| are_caught_up(&[&it.source]))
+        self.wait_until("a source that has recovered", |regions| are_caught_up(&[&regions.source]))
             .await?;
+
         self.source.replicas.ignore(None);
         let ends = ends(&self.source);
-        left.retain(|(partition, offset), _| *offset < ends[*partition as usize]);
+        remaining.retain(|(partition, offset), _| *offset < ends[*partition as usize]);
         if ends.iter().zip(&self.history_ends).any(|(end, history)| end < history) {
             self.keeps_history[usize::from(self.source.site.subnet)] = false;
         }
-        Some((mirror_ends, left))
+        Some((mirror_ends, remaining))
     }
 
     /// Has the mirror copy new records in each partition, then pauses it if it must not notice the source losing them.
@@ -131,17 +149,17 @@ impl Regions {
         let ends = self.append_to_all().await?;
         self.await_copy(&ends).await?;
         if loss.is_covered {
-            self.hold().await?;
+            self.hold_mirror().await?;
         }
         Some(())
     }
 
     /// Returns the mirror's end offsets while the source is off. Records beyond them exist nowhere any more.
     async fn await_loss(&mut self, loss: Loss) -> Option<Vec<Offset>> {
-        self.pass(super::LATE).await?;
-        self.reach("an idle mirror", None, 0, |it| are_caught_up(&[&it.destination])).await?;
+        self.run_for(super::REQUEST_DELAY_MAX).await?;
+        self.wait_until("an idle mirror", |regions| are_caught_up(&[&regions.destination])).await?;
         let ends = ends(&self.destination);
-        self.book.borrow_mut().cut(&ends);
+        self.book.borrow_mut().forget_from(&ends);
         self.common_ends.clear();
         self.may_fail = !loss.is_followed || self.story.is_compacted;
         if loss.is_followed {
@@ -152,48 +170,68 @@ impl Regions {
     }
 
     /// Writes to the source until a batch ends exactly at each of the mirror's end offsets, and perhaps further.
-    async fn cover(&mut self, mirror_ends: &[Offset]) -> Option<()> {
+    async fn fill_source_to(&mut self, mirror_ends: &[Offset]) -> Option<()> {
         for ((partition, end), goal) in (0..).zip(ends(&self.source)).zip(mirror_ends) {
             if let Ok(missing @ 1..) = usize::try_from(goal - end) {
                 self.append(partition, |book| book.draft(-1, missing)).await?;
             }
         }
-        let epoch = |world, at| last_batch(world, at).map(|it| it.partition_leader_epoch);
-        let is_same = |at: &_| epoch(&self.source, *at) == epoch(&self.destination, *at);
-        self.event_log.count(Event::ReusedEpoch, (0..PARTITIONS).filter(is_same).count());
+
+        let last_epoch = |world, partition| {
+            last_batch(world, partition).map(|header| header.partition_leader_epoch)
+        };
+        let reused_epochs = (0..PARTITIONS)
+            .filter(|&partition| {
+                last_epoch(&self.source, partition) == last_epoch(&self.destination, partition)
+            })
+            .count();
+        self.event_log.count(Event::ReusedEpoch, reused_epochs);
         if self.random.below(3) > 0 {
             self.append_to_all().await?;
         }
         Some(())
     }
 
-    /// Lets the mirror see the source again, in some runs for a graceful stop. All partitions must fail.
+    /// Lets the mirror see the source again, and waits until all its partitions have failed. In
+    /// half of the runs the operator first asks for a graceful stop, which must not succeed.
     async fn await_failure(&mut self, mirror_ends: &[Offset]) -> Option<()> {
-        let has_failed = |it: &Self| it.stored().iter().all(|stored| stored.failure.is_some());
-        let has_grown =
-            |it: &Self| ends(&it.destination).iter().zip(mirror_ends).any(|(now, then)| now > then);
-        let has_ended = |it: &Self| has_failed(it) || has_grown(it);
         if self.random.below(2) == 0 {
             self.destination.event_log.note("the operator asks for a graceful stop");
             self.is_link_cut = false;
-            let has_stopped =
-                |it: &Self| matches!(it.phase(), Some(Phase::Sealing | Phase::Stopped));
-            let has_ended = |it: &Self| has_ended(it) || has_stopped(it);
-            self.reach("the end of a stop", Some(Order::Change(Action::Stop)), 0, has_ended)
-                .await?;
+            self.reach("the end of a stop", Some(Order::Change(Action::Stop)), 0, |regions| {
+                regions.has_failed_or_grown(mirror_ends) || regions.has_stopped()
+            })
+            .await?;
             self.settle().await?;
-            if has_stopped(self) {
+            if self.has_stopped() {
                 self.destination
                     .event_log
-                    .find("a graceful stop passes, and the source has other records");
+                    .report("a graceful stop passes, and the source has other records");
                 return None;
             }
         }
-        self.release().await?;
-        self.reach("the failure of a mirror that differs", None, self.stretch / 2, has_ended)
-            .await?;
+
+        self.release_mirror().await?;
+        self.reach(
+            "the failure of a mirror that differs",
+            None,
+            self.steps_per_stretch / 2,
+            |regions| regions.has_failed_or_grown(mirror_ends),
+        )
+        .await?;
         self.event_log.count(Event::FailedMirror, 1);
-        self.reach("an idle mirror", None, 0, |it| are_caught_up(&[&it.destination])).await
+        self.wait_until("an idle mirror", |regions| are_caught_up(&[&regions.destination])).await
+    }
+
+    /// Whether all partitions of the mirror have failed, or one has grown beyond `mirror_ends`. The
+    /// latter is a violation, which `check_kept` reports.
+    fn has_failed_or_grown(&self, mirror_ends: &[Offset]) -> bool {
+        self.stored().iter().all(|stored| stored.failure.is_some())
+            || ends(&self.destination).iter().zip(mirror_ends).any(|(now, then)| now > then)
+    }
+
+    fn has_stopped(&self) -> bool {
+        matches!(self.phase(), Some(Phase::Sealing | Phase::Stopped))
     }
 
     /// Checks that the failed mirror still has all the records that were expected before the source lost some.
@@ -203,7 +241,7 @@ impl Regions {
             let text = format!(
                 "the mirror differs from its source, and has moved from {mirror_ends:?} to {ends:?}"
             );
-            self.destination.event_log.find(text);
+            self.destination.event_log.report(text);
         }
         self.check_replicas(&self.destination)
     }

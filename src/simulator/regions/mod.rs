@@ -69,9 +69,10 @@ pub(super) const TOPIC: &str = "orders";
 pub(super) const PARTITIONS: PartitionId = 2;
 /// The approximate number of fault periods in a run. The run's steps are divided among them.
 const STRETCHES: usize = 8;
+/// Like `STRETCHES`, in a run whose story gives the operator more to do.
 const STRETCHES_WITH_STORY: usize = 12;
 /// Longer than a request takes on the slowest link.
-const LATE: Duration = Duration::from_secs(2);
+const REQUEST_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The name of the mirrored topic in a cluster.
 fn topic_in(world: &World) -> &'static str {
@@ -89,7 +90,8 @@ pub(super) struct Regions {
     /// The newest metadata that each cluster has shown, by its subnet.
     images: [Option<Arc<Image>>; 2],
     /// The number of steps in one period with faults.
-    stretch: usize,
+    steps_per_stretch: usize,
+    /// The records that the topic is expected to have.
     book: Rc<RefCell<Book>>,
     writers: Vec<JoinHandle<()>>,
     /// How often producers have started in the source since it became the source.
@@ -120,14 +122,16 @@ impl Regions {
         let mut random = Random::new(seed);
         let story = story.unwrap_or_else(|| Story::draw(&mut random));
         event_log.note(format!("{story:?}"));
+
         let network = Network::new(random.next_u64());
         let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
             let features = Features { tiering: story.is_hub && subnet == 1, ..Features::default() };
             let mut site = Site::new(&mut random, features, subnet);
             story.adjust(subnet, &mut site.defaults);
-            let own = Random::new(random.next_u64());
-            World::at(site, network.clone(), own, event_log.with_prefix(prefix))
+            let world_random = Random::new(random.next_u64());
+            World::in_network(site, network.clone(), world_random, event_log.with_prefix(prefix))
         });
+
         Self {
             book: Rc::new(RefCell::new(Book::new(event_log.clone(), story.is_compacted))),
             event_log,
@@ -136,7 +140,8 @@ impl Regions {
             source,
             destination,
             images: [None, None],
-            stretch: steps / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
+            steps_per_stretch: steps
+                / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
             writers: Vec::new(),
             writer_starts: 0,
             common_ends: Vec::new(),
@@ -151,9 +156,10 @@ impl Regions {
         }
     }
 
-    /// Carries out the whole run.
-    pub(super) async fn live(mut self) -> Option<()> {
-        self.reach("healthy clusters", None, 0, Self::is_whole).await?;
+    /// Carries out the whole run: starts the mirror, plays the story, lets the clusters swap their
+    /// roles once or twice, and checks the records of both.
+    pub(super) async fn run_to_end(mut self) -> Option<()> {
+        self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
         self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
         if let Some(history) = self.story.history {
             self.migrate_history(history).await?;
@@ -162,6 +168,7 @@ impl Regions {
             self.start_writers().await?;
             self.start_mirror().await?;
         }
+
         self.run_mirror().await?;
         if self.story.is_compacted {
             self.outlast_markers().await?;
@@ -169,13 +176,14 @@ impl Regions {
         if let Some(loss) = self.story.loss {
             self.lose_records(loss).await?;
         }
+
         // The operator's additional actions cost about as much as a second switch of the primary cluster.
         let switches = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
         for _ in 0..switches {
-            self.switch().await?;
+            self.swap_roles().await?;
             self.start_writers().await?;
             if self.story.history.is_some() || self.story.is_compacted || self.has_diverged {
-                self.return_carefully().await?;
+                self.fail_back_with_preview().await?;
             } else {
                 self.start_mirror().await?;
                 if self.story.is_plain() {
@@ -183,8 +191,9 @@ impl Regions {
                 }
             }
         }
+
         self.end_writers().await?;
-        self.reach("the same ends on all replicas", None, 0, Self::is_fully_caught_up).await?;
+        self.wait_until("the same ends on all replicas", Self::is_fully_caught_up).await?;
         if !self.story.is_compacted {
             self.compare_bytes();
         }
@@ -201,24 +210,35 @@ impl Regions {
         let earlier = self.writer_starts;
         self.writers = writers::start(&mut self.random, shared, &self.book, earlier);
         self.writer_starts += 1;
-        self.inject_faults(self.stretch / 2).await?;
-        let are_served = |it: &Self| {
-            let progress = it.source.shared.progress.borrow();
+        self.inject_faults(self.steps_per_stretch / 2).await?;
+
+        self.wait_until("service for all producers", |regions| {
+            let progress = regions.source.shared.progress.borrow();
             writers::NAMES.iter().all(|name| progress.get(name).is_some_and(|count| *count >= 2))
-        };
-        self.reach("service for all producers", None, 0, are_served).await
+        })
+        .await
     }
 
+    /// Tells the producers to end, and waits until they have.
     async fn end_writers(&mut self) -> Option<()> {
         self.source.shared.is_over.set(true);
-        let have_ended = |it: &Self| it.writers.iter().all(JoinHandle::is_finished);
-        self.reach("the end of the producers", None, 0, have_ended).await
+        self.wait_until("the end of the producers", |regions| {
+            regions.writers.iter().all(JoinHandle::is_finished)
+        })
+        .await
     }
 
-    /// Notes that the destination's records may be truncated from now on.
+    fn abort_writers(&mut self) {
+        for writer in self.writers.drain(..) {
+            writer.abort();
+        }
+    }
+
+    /// Counts a start of the mirror, and suspends the checks of the destination's records, which
+    /// the start may truncate.
     fn announce_start(&mut self) {
         self.destination.event_log.note("the mirror starts here");
-        let is_way_back = self.event_log.counts().of(Event::MirrorStart) > 0;
+        let is_way_back = self.event_log.counts().get(Event::MirrorStart) > 0;
         self.event_log.count(Event::MirrorStart, 1);
         self.event_log.count(Event::Failback, usize::from(is_way_back));
         let existing = self.topic_id(&self.destination);
@@ -226,13 +246,21 @@ impl Regions {
         self.common_ends.clear();
     }
 
+    /// Starts the mirror amid faults, and resumes the checks of the destination's records.
     async fn start_mirror(&mut self) -> Option<()> {
-        self.reach("healthy clusters", None, 0, Self::is_whole).await?;
+        self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
         self.announce_start();
+
         // Injects a fault, so that the start may find a replica down.
-        self.inject_faults(self.stretch.min(1)).await?;
-        self.reach("the start of the mirror", Some(Order::Start), self.stretch, Self::is_aligned)
-            .await?;
+        self.inject_faults(self.steps_per_stretch.min(1)).await?;
+        self.reach(
+            "the start of the mirror",
+            Some(Order::Start),
+            self.steps_per_stretch,
+            Self::is_aligned,
+        )
+        .await?;
+
         self.destination.replicas.ignore(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
         // Waits for pending requests: a late start request could restart the mirror after the next stop.
@@ -241,23 +269,24 @@ impl Regions {
 
     /// Lets the mirror run through a period of faults, perhaps with a pause.
     async fn run_mirror(&mut self) -> Option<()> {
-        self.intrude().await?;
-        self.inject_faults(self.stretch).await?;
+        self.try_write_to_mirror().await?;
+        self.inject_faults(self.steps_per_stretch).await?;
         // Runs with additional operator actions have pauses of their own.
         if self.story.is_plain() && self.random.below(3) == 0 {
             self.event_log.count(Event::Pause, 1);
-            self.change(Action::Pause, Phase::Paused, 0).await?;
+            self.change_phase(Action::Pause, Phase::Paused, 0).await?;
             // Waits, so that no late request to pause arrives after the one to resume.
-            self.pass(LATE).await?;
-            self.intrude().await?;
-            self.inject_faults(self.stretch / 2).await?;
-            self.change(Action::Resume, Phase::Mirroring, 0).await?;
+            self.run_for(REQUEST_DELAY_MAX).await?;
+            self.try_write_to_mirror().await?;
+            self.inject_faults(self.steps_per_stretch / 2).await?;
+            self.change_phase(Action::Resume, Phase::Mirroring, 0).await?;
         }
         Some(())
     }
 
-    /// Stops the mirror, checks the losses, and lets the clusters change their roles.
-    async fn switch(&mut self) -> Option<()> {
+    /// Stops the mirror, gracefully or by a failover, and checks that exactly the records that the
+    /// stop reports are lost. Then the clusters swap their roles.
+    async fn swap_roles(&mut self) -> Option<()> {
         self.common_ends.clear();
         let asked_at = match self.random.below(2) {
             0 if !self.has_diverged => Some(self.stop_gracefully().await?),
@@ -266,24 +295,29 @@ impl Regions {
                 None
             }
         };
-        self.writers.drain(..).for_each(|writer| writer.abort());
+        self.abort_writers();
+
         let stops = self.stops()?;
         self.destination.event_log.note(format!("the mirror has stopped: {stops:?}"));
         if !self.has_diverged {
             self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
         }
         if let Some(asked_at) = asked_at {
-            self.book.borrow().check_order(&stops, asked_at, self.is_in_order());
+            self.book.borrow().check_graceful_stop(&stops, asked_at, self.is_in_order());
         }
+
         // Injects faults: the mirror must stay stopped despite a failure just after the stop.
-        self.inject_faults(self.stretch.min(2)).await?;
-        let is_quiet = |it: &Self| checks::are_caught_up(&[&it.destination]);
-        self.reach("the same ends on the new primary's replicas", None, 0, is_quiet).await?;
+        self.inject_faults(self.steps_per_stretch.min(2)).await?;
+        self.wait_until("the same ends on the new primary's replicas", |regions| {
+            checks::are_caught_up(&[&regions.destination])
+        })
+        .await?;
         for (partition, stop) in (0..).zip(&stops) {
             self.check_transactions(partition, stop);
-            self.book.borrow_mut().apply(partition, stop);
+            self.book.borrow_mut().apply_stop(partition, stop);
         }
-        self.look()?;
+        self.check_invariants()?;
+
         self.heal();
         self.read_back(&self.destination).await?;
         std::mem::swap(&mut self.source, &mut self.destination);
@@ -300,44 +334,49 @@ impl Regions {
         let is_over = self.source.shared.is_over.clone();
         if self.random.below(3) == 0 {
             is_over.set(true);
-            self.pass(LATE).await?;
+            self.run_for(REQUEST_DELAY_MAX).await?;
         }
+
         let asked_at = Instant::now();
         let late_ms = self.random.below(8_000) as u64;
         let ending = task::spawn(async move {
             tokio::time::sleep(Duration::from_millis(late_ms)).await;
             is_over.set(true);
         });
-        self.change(Action::Stop, Phase::Stopped, self.stretch).await?;
+        self.change_phase(Action::Stop, Phase::Stopped, self.steps_per_stretch).await?;
         ending.abort();
         Some(asked_at)
     }
 
-    /// The source is cut off, and in most runs all its nodes die. Otherwise its producers go on.
+    /// Cuts the source off and stops the mirror at once. In most runs all nodes of the source die.
+    /// In the others its producers go on.
     async fn fail_over_now(&mut self) -> Option<()> {
         self.event_log.count(Event::Failover, 1);
         // All nodes may die at once only when the source is healthy.
-        self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
+        self.wait_until("a healthy source", |regions| regions.source.is_fully_in_sync()).await?;
         self.cut_link();
         self.source.pause(3_000).await;
         if self.random.below(4) > 0 {
             self.kill_source();
         }
-        self.change(Action::StopNow, Phase::Stopped, self.stretch).await
+        self.change_phase(Action::StopNow, Phase::Stopped, self.steps_per_stretch).await
     }
 
-    /// Asks for `action` until the mirror is in `phase`, with up to so many faults.
-    async fn change(&mut self, action: Action, phase: Phase, faults: usize) -> Option<()> {
+    /// Requests `action` until the mirror is in `phase`, with up to `faults` faults meanwhile.
+    async fn change_phase(&mut self, action: Action, phase: Phase, faults: usize) -> Option<()> {
         self.destination.event_log.note(format!("the operator asks for {action:?}"));
         let goal = format!("the phase {} after {action:?}", phase.name());
-        self.reach(&goal, Some(Order::Change(action)), faults, |it| it.phase() == Some(phase)).await
+        self.reach(&goal, Some(Order::Change(action)), faults, |regions| {
+            regions.phase() == Some(phase)
+        })
+        .await
     }
 
     /// The recorded stop of each partition of a stopped mirror, with the losses that it reports.
     fn stops(&self) -> Option<Vec<Stop>> {
         let stops: Option<Vec<_>> = self.stored().into_iter().map(|stored| stored.stop).collect();
         if stops.is_none() {
-            self.event_log.find("the mirror is stopped, and a partition does not say where");
+            self.event_log.report("the mirror is stopped, and a partition does not say where");
         }
         stops
     }

@@ -25,6 +25,7 @@ pub(super) enum Order {
     Start,
     /// Like `Start`, but allows truncation only if the preview reports records that would be truncated.
     StartAfterPreview,
+    /// Pauses, resumes or stops the mirror.
     Change(Action),
     /// Recovers with truncation, if a partition has failed.
     Recover,
@@ -44,59 +45,77 @@ pub(super) fn operator(world: &World) -> Client {
 }
 
 impl Regions {
-    pub(super) async fn ask(&self, order: Order) -> Result<(), ClientError> {
-        let mut here = operator(&self.destination);
-        let mut there = operator(&self.source);
+    /// Sends the requests of one order, once.
+    pub(super) async fn send_order(&self, order: Order) -> Result<(), ClientError> {
+        let mut at_destination = operator(&self.destination);
+        let mut at_source = operator(&self.source);
         let start = |truncate| Start { truncate, replication_factor: Some(3) };
         let topic = topic_in(&self.destination);
+
         match order {
             Order::DeleteSource => {
                 vltava_client::admin::topics::delete(
-                    &mut there.cluster,
+                    &mut at_source.cluster,
                     vec![TOPIC.to_owned()],
                     5_000,
                 )
                 .await
             }
             Order::SetUp => {
-                create_topic(&mut there, &self.story.topic_settings()).await?;
+                create_topic(&mut at_source, &self.story.topic_settings()).await?;
                 if let Some(settings) = self.story.standby_settings() {
-                    create_topic(&mut here, &settings).await?;
+                    create_topic(&mut at_destination, &settings).await?;
                 }
                 let back = self.link(&self.source, &self.destination);
-                mirrors::create(&mut there.cluster, &back).await?;
-                mirrors::create(&mut here.cluster, &self.link(&self.destination, &self.source))
-                    .await
+                mirrors::create(&mut at_source.cluster, &back).await?;
+                mirrors::create(
+                    &mut at_destination.cluster,
+                    &self.link(&self.destination, &self.source),
+                )
+                .await
             }
-            Order::Start => mirrors::start(&mut here.cluster, LINK, topic, start(true)).await,
+            Order::Start => {
+                mirrors::start(&mut at_destination.cluster, LINK, topic, start(true)).await
+            }
             Order::StartAfterPreview => {
-                let lost = mirrors::preview(&mut here.cluster, LINK, topic).await?;
+                let lost = mirrors::preview(&mut at_destination.cluster, LINK, topic).await?;
                 let truncate = lost.into_values().any(|loss| loss.total() > 0);
                 self.has_truncated.set(self.has_truncated.get() || truncate);
-                mirrors::start(&mut here.cluster, LINK, topic, start(truncate)).await
+                mirrors::start(&mut at_destination.cluster, LINK, topic, start(truncate)).await
             }
-            Order::Change(action) => mirrors::change(&mut here.cluster, topic, action).await,
-            Order::Recover if self.stored().iter().all(|it| it.failure.is_none()) => Ok(()),
+            Order::Change(action) => {
+                mirrors::change(&mut at_destination.cluster, topic, action).await
+            }
+            Order::Recover if self.stored().iter().all(|stored| stored.failure.is_none()) => Ok(()),
             Order::Recover => {
                 self.destination
                     .event_log
                     .note("the operator recovers the mirror, with truncation");
                 self.has_recovered.set(true);
-                mirrors::change(&mut here.cluster, topic, Action::RecoverAndTruncate).await
+                mirrors::change(&mut at_destination.cluster, topic, Action::RecoverAndTruncate)
+                    .await
             }
             Order::FollowLosses => {
                 let changes = [(FOLLOW_LOSSES.to_owned(), Some("true".to_owned()))];
-                mirrors::alter(&mut here.cluster, LINK, changes.into()).await
+                mirrors::alter(&mut at_destination.cluster, LINK, changes.into()).await
             }
             Order::ShortenRetention => {
                 let value = (14 * DAY_MS).to_string();
-                topics::set(&mut there, ResourceType::TOPIC, TOPIC, &[("retention.ms", &value)])
-                    .await;
+                topics::set(
+                    &mut at_source,
+                    ResourceType::TOPIC,
+                    TOPIC,
+                    &[("retention.ms", &value)],
+                )
+                .await;
                 Ok(())
             }
             Order::ElectUncleanly => {
-                let all = (0..PARTITIONS).map(|at| TopicPartition::new(TOPIC, at)).collect();
-                match elect(&mut there.cluster, Election::Unclean, Some(&all), 5_000).await {
+                let partitions =
+                    (0..PARTITIONS).map(|index| TopicPartition::new(TOPIC, index)).collect();
+                match elect(&mut at_source.cluster, Election::Unclean, Some(&partitions), 5_000)
+                    .await
+                {
                     Ok(_) | Err(ClientError::Api(_)) => Ok(()),
                     Err(error) => Err(error),
                 }
@@ -104,14 +123,16 @@ impl Regions {
         }
     }
 
-    /// The link of the cluster `here`.
+    /// The link with which the cluster `here` mirrors from `source`.
     fn link(&self, here: &World, source: &World) -> Link {
         let mut settings = vec![(BOOTSTRAP.to_owned(), source.site.bootstrap())];
-        if self.story.excludes(here.site.subnet) {
+        if self.story.excludes_retention(here.site.subnet) {
             settings.push(("mirror.topic.properties.exclude".into(), r"retention\..*".into()));
         }
-        let of_hub = hub::LINK_SETTINGS.iter().filter(|_| here.site.features.tiering);
-        settings.extend(of_hub.map(|&(key, value)| (key.to_owned(), value.to_owned())));
+        if here.site.features.tiering {
+            settings
+                .extend(hub::LINK_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
         if self.story.history.is_some() {
             // A short interval, so that the mirror sync gets chances to change the retention.
             settings.push(("mirror.sync.interval.ms".into(), "5000".into()));

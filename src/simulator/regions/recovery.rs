@@ -2,31 +2,32 @@
 
 use super::checks::{are_caught_up, ends, has_deleted, last_batch, views};
 use super::orders::Order;
-use super::{LATE, PARTITIONS, Regions};
+use super::{PARTITIONS, REQUEST_DELAY_MAX, Regions};
 use crate::counts::Event;
 use vltava_client::mirrors::Action;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::Offset;
 
 impl Regions {
-    /// Pauses the mirror or cuts its link, until [`Self::release`]. A fault may end the cut earlier.
-    pub(super) async fn hold(&mut self) -> Option<()> {
+    /// Pauses the mirror or cuts its link, until [`Self::release_mirror`]. A fault may end the cut
+    /// earlier.
+    pub(super) async fn hold_mirror(&mut self) -> Option<()> {
         if self.random.below(3) == 0 {
             self.is_link_cut = true;
             self.cut_link();
             return Some(());
         }
         self.event_log.count(Event::Pause, 1);
-        self.change(Action::Pause, Phase::Paused, 0).await?;
+        self.change_phase(Action::Pause, Phase::Paused, 0).await?;
         self.settle().await
     }
 
     /// Lets the mirror go on, if it is held.
-    pub(super) async fn release(&mut self) -> Option<()> {
+    pub(super) async fn release_mirror(&mut self) -> Option<()> {
         self.is_link_cut = false;
         self.heal();
         if self.phase() != Some(Phase::Mirroring) {
-            self.change(Action::Resume, Phase::Mirroring, 0).await?;
+            self.change_phase(Action::Resume, Phase::Mirroring, 0).await?;
             self.settle().await?;
         }
         Some(())
@@ -35,15 +36,17 @@ impl Regions {
     /// Waits until no operator request is in flight, because a late one could undo the next request.
     pub(super) async fn settle(&mut self) -> Option<()> {
         self.heal();
-        self.reach("a healthy destination", None, 0, |it| it.destination.is_whole()).await?;
-        self.pass(LATE).await
+        self.wait_until("a healthy destination", |regions| regions.destination.is_fully_in_sync())
+            .await?;
+        self.run_for(REQUEST_DELAY_MAX).await
     }
 
     /// Waits until the mirror has committed the records before these offsets.
     pub(super) async fn await_copy(&mut self, wanted: &[Offset]) -> Option<()> {
-        let has_copied =
-            |it: &Self| ends(&it.destination).iter().zip(wanted).all(|(end, wanted)| end >= wanted);
-        self.reach("the source's last records in the mirror", None, 0, has_copied).await
+        self.wait_until("the source's last records in the mirror", |regions| {
+            ends(&regions.destination).iter().zip(wanted).all(|(end, wanted)| end >= wanted)
+        })
+        .await
     }
 
     /// Whether the mirror runs, and ends with the same batches as the source. Requires that nobody writes.
@@ -55,7 +58,9 @@ impl Regions {
         self.is_aligned()
             && self.stored().iter().all(|stored| stored.failure.is_none())
             && self.is_fully_caught_up()
-            && (0..PARTITIONS).all(|at| last(&self.source, at) == last(&self.destination, at))
+            && (0..PARTITIONS).all(|partition| {
+                last(&self.source, partition) == last(&self.destination, partition)
+            })
     }
 
     /// Waits until the mirror has caught up, with `--recover --truncate` for partitions that fail, and reads it back.
@@ -65,11 +70,13 @@ impl Regions {
         self.destination.replicas.ignore(id);
         self.common_ends.clear();
         let goal = "the source's records in the mirror";
-        let faults = self.stretch / 2;
+        let faults = self.steps_per_stretch / 2;
         self.reach(goal, Some(Order::Recover), faults, Self::has_caught_up).await?;
+
         self.may_fail = false;
         self.destination.replicas.ignore(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
+
         let has_recovered = self.has_recovered.take();
         self.event_log.count(Event::Recovery, usize::from(has_recovered));
         let was_allowed = has_recovered || self.follows_losses();
@@ -81,25 +88,35 @@ impl Regions {
         self.read_back(&self.destination).await
     }
 
-    /// The failback as the manual describes it: with `--truncate` only if the preview counts records. It ends the
-    /// producers.
-    pub(super) async fn return_carefully(&mut self) -> Option<()> {
+    /// Ends the producers, and fails back as the manual describes it: with `--truncate` only if the
+    /// preview counts records that would be truncated.
+    pub(super) async fn fail_back_with_preview(&mut self) -> Option<()> {
         self.end_writers().await?;
-        self.reach("idle clusters", None, 0, |it| {
-            are_caught_up(&[&it.source]) && are_caught_up(&[&it.destination])
+        self.wait_until("idle clusters", |regions| {
+            are_caught_up(&[&regions.source]) && are_caught_up(&[&regions.destination])
         })
         .await?;
-        let start = |world, at| views(world, at).iter().map(|it| it.1.log_start_offset()).max();
-        let has_more =
-            (0..PARTITIONS).any(|at| start(&self.destination, at) < start(&self.source, at));
-        self.event_log.count(Event::FailbackWithHistory, usize::from(has_more));
+
+        let log_start = |world, partition| {
+            views(world, partition).iter().map(|(_, view)| view.log_start_offset()).max()
+        };
+        let has_older_records = (0..PARTITIONS).any(|partition| {
+            log_start(&self.destination, partition) < log_start(&self.source, partition)
+        });
+        self.event_log.count(Event::FailbackWithHistory, usize::from(has_older_records));
+
         self.announce_start();
         self.may_fail = true;
         self.has_truncated.set(false);
-        let is_started = |it: &Self| it.phase() == Some(Phase::Mirroring);
-        self.reach("the failback", Some(Order::StartAfterPreview), self.stretch / 2, is_started)
-            .await?;
-        self.inherit_retention(has_more);
+        let is_started = |regions: &Self| regions.phase() == Some(Phase::Mirroring);
+        self.reach(
+            "the failback",
+            Some(Order::StartAfterPreview),
+            self.steps_per_stretch / 2,
+            is_started,
+        )
+        .await?;
+        self.inherit_retention(has_older_records);
         self.append_to_all().await?;
         self.catch_up().await
     }

@@ -77,6 +77,8 @@ impl Story {
     pub(crate) const SWITCHES: Self =
         Self { history: None, is_compacted: false, loss: None, is_planned: true, is_hub: false };
 
+    /// Draws a story: in a third of the cases with old records, in a sixth with a compacted topic,
+    /// and independently of that, in a third with a source that loses records.
     pub(super) fn draw(random: &mut Random) -> Self {
         let history = History {
             month: *random.one(&MONTHS),
@@ -97,6 +99,7 @@ impl Story {
             is_covered: random.below(4) > 0,
             fails_over: random.below(3) == 0,
         };
+
         let kind = random.below(6);
         Self {
             history: (kind < 2).then_some(history),
@@ -112,32 +115,39 @@ impl Story {
     }
 
     /// Whether this cluster's link excludes `retention.*` from the settings that are mirrored.
-    pub(super) fn excludes(&self, subnet: u8) -> bool {
+    pub(super) fn excludes_retention(&self, subnet: u8) -> bool {
         self.history.is_some_and(|history| history.excludes[usize::from(subnet)])
     }
 
-    /// Changes the settings of a cluster's nodes.
+    /// Changes the default settings of the nodes of the cluster in `subnet`, if the story needs it.
     pub(super) fn adjust(&self, subnet: u8, defaults: &mut Settings) {
         if let Some(history) = self.history {
             *defaults = vec![
                 ("log.initial.task.delay.ms", "0"),
                 ("log.retention.check.interval.ms", "2000"),
             ];
-            defaults.extend((subnet == 0).then_some(history.month));
+            if subnet == 0 {
+                defaults.push(history.month);
+            }
         }
     }
 
     /// The settings of the mirrored topic in the east cluster.
     pub(super) fn topic_settings(&self) -> Settings {
-        // A replica that is away for longer than `delete.retention.ms` misses markers, as in Kafka. No fault lasts an
-        // hour.
-        let compacted = [("cleanup.policy", "compact"), ("delete.retention.ms", "3600000")];
-        compacted.into_iter().filter(|_| self.is_compacted).collect()
+        if !self.is_compacted {
+            return Vec::new();
+        }
+        // A replica that is away for longer than `delete.retention.ms` misses markers, as in Kafka.
+        // No fault lasts an hour.
+        vec![("cleanup.policy", "compact"), ("delete.retention.ms", "3600000")]
     }
 
     /// The settings with which the operator creates the topic in the west; none if the mirror creates it.
     pub(super) fn standby_settings(&self) -> Option<Settings> {
-        let history = self.history.filter(|_| self.excludes(1))?;
+        let history = self.history?;
+        if !self.excludes_retention(1) {
+            return None;
+        }
         Some(vec![("retention.ms", if history.is_archive { "8640000000" } else { "604800000" })])
     }
 }

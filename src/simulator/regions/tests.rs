@@ -17,7 +17,7 @@ fn must_happen(fits: fn(&Story) -> bool, events: &[Event]) {
     let plan = plans(fits, None).next().unwrap();
     let counts = run_mirrors(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
     for event in events {
-        assert!(counts.of(*event) > 0, "no {event:?} with seed {}:\n{counts}", plan.seed);
+        assert!(counts.get(*event) > 0, "no {event:?} with seed {}:\n{counts}", plan.seed);
     }
 }
 
@@ -64,7 +64,7 @@ fn a_mirror_keeps_the_records_that_its_source_has_lost() {
 
 #[test]
 fn planted_week_of_retention_is_found() {
-    let fits = |story: &Story| story.history.is_some() && !story.excludes(1);
+    let fits = |story: &Story| story.history.is_some() && !story.excludes_retention(1);
     must_find("mirror-default-is-unset", fits, &["whose deletion nobody has requested"]);
 }
 
@@ -82,7 +82,7 @@ fn planted_miss_of_a_marker_is_found() {
 fn a_disturbed_switch_is_finished_or_taken_back() {
     let plan = Plan { seed: 0, steps: 0, is_loud: false, planted: None };
     let counts = run_switches(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
-    assert_eq!(counts.of(Event::Switch) + counts.of(Event::SwitchTakenBack), 2);
+    assert_eq!(counts.get(Event::Switch) + counts.get(Event::SwitchTakenBack), 2);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn planted_early_lifting_of_a_fence_is_found() {
 fn a_hub_keeps_its_archive() {
     let plan = Plan { seed: 0, steps: 16, is_loud: false, planted: None };
     let counts = run_hub(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
-    assert!(counts.of(Event::LocalDeletion) > 0);
+    assert!(counts.get(Event::LocalDeletion) > 0);
 }
 
 #[test]

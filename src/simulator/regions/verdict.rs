@@ -2,32 +2,37 @@
 
 use std::path::{Path, PathBuf};
 
-use super::checks::{bytes_of, views};
+use super::checks::{read_batches, views};
 use super::orders::operator;
 use super::{PARTITIONS, Regions, TOPIC, topic_in};
 use crate::clients::records;
 use crate::compaction::committed_records;
 use crate::counts::Event;
-use crate::home::{DISKS, Home};
+use crate::home::{DISKS, Machine};
 use crate::world::World;
 use vltava_log::files::Files;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 impl Regions {
-    /// Reads the committed records of a caught-up cluster as a consumer does.
+    /// Reads the committed records of a caught-up cluster as a consumer does, and compares them
+    /// with the expected batches.
     pub(super) async fn read_back(&self, world: &World) -> Option<()> {
         let mut client = operator(world);
         for (partition, required) in (0..).zip(self.required_starts(world)) {
-            let starts = views(world, partition).into_iter().map(|it| it.1.log_start_offset());
-            let place = TopicPartition::new(topic_in(world), partition);
-            let found = world.read_from(&mut client, &place, starts.max().unwrap_or(0), 0).await?;
+            let start = views(world, partition)
+                .into_iter()
+                .map(|(_, view)| view.log_start_offset())
+                .max()
+                .unwrap_or(0);
+            let tp = TopicPartition::new(topic_in(world), partition);
+            let found = world.read_from(&mut client, &tp, start, 0).await?;
             let book = self.book.borrow();
             if let Some(difference) = book.difference(partition, &found, required..Offset::MAX) {
-                world.event_log.find(difference);
+                world.event_log.report(difference);
             }
         }
-        (!self.event_log.has_findings()).then_some(())
+        self.stop_on_finding()
     }
 
     /// Checks what each replica would show a `read_committed` consumer. It may lag, and end within a transaction.
@@ -39,11 +44,11 @@ impl Regions {
                 let Some(found) = committed_records(&view, end) else { continue };
                 let found = found.into_iter().collect_map();
                 if let Some(difference) = book.difference(partition, &found, required..end) {
-                    world.event_log.find(format!("on node {node}, {difference}"));
+                    world.event_log.report(format!("on node {node}, {difference}"));
                 }
             }
         }
-        (!self.event_log.has_findings()).then_some(())
+        self.stop_on_finding()
     }
 
     /// Each record that has left the topic although nobody requested its deletion must still be readable: in a log, or
@@ -54,18 +59,22 @@ impl Regions {
             let mut aside = Vec::new();
             for world in [&self.source, &self.destination] {
                 for (_, view) in views(world, partition) {
-                    found.extend(values(&bytes_of(&view, 0..view.high_watermark())));
+                    found.extend(values(&read_batches(&view, 0..view.high_watermark())));
                 }
-                let files = world.homes.iter().flat_map(|home| set_aside(home, partition));
+                let files = world
+                    .machines
+                    .iter()
+                    .flat_map(|machine| read_set_aside_files(machine, partition));
                 aside.extend(files.flat_map(|bytes| values(&bytes)));
             }
+
             let book = self.book.borrow();
-            let elsewhere = book.missing(partition, &found).len();
+            let missing_from_logs = book.missing(partition, &found).len();
             found.extend(aside);
             let missing = book.missing(partition, &found);
-            self.event_log.count(Event::SetAside, elsewhere - missing.len());
+            self.event_log.count(Event::SetAside, missing_from_logs - missing.len());
             if let Some((offset, value)) = missing.first() {
-                self.event_log.find(format!(
+                self.event_log.report(format!(
                     "{value} of {TOPIC}-{partition}@{offset} is in neither cluster, and not set aside"
                 ));
             }
@@ -79,14 +88,18 @@ fn values(batches: &[u8]) -> Vec<(Offset, String)> {
 }
 
 /// The content of each file that a mirror has set aside on this machine, for a partition.
-fn set_aside(home: &Home, partition: PartitionId) -> Vec<Vec<u8>> {
-    let files = home.files();
+fn read_set_aside_files(machine: &Machine, partition: PartitionId) -> Vec<Vec<u8>> {
+    let files = machine.files();
     let log = Path::new(DISKS[0]).join(format!("{TOPIC}-{partition}"));
-    let paths_in = |dir: &Path| -> Vec<PathBuf> {
-        files.list(dir).unwrap_or_default().into_iter().map(|entry| dir.join(entry.name)).collect()
-    };
-    let is_cut = |dir: &PathBuf| dir.file_stem().is_some_and(|stem| stem == "cut");
-    let paths = paths_in(&log).into_iter().filter(is_cut).flat_map(|dir| paths_in(&dir));
-    let logs = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
-    logs.filter_map(|path| files.read(&path).ok()).collect()
+    paths_in(files, &log)
+        .into_iter()
+        .filter(|dir| dir.file_stem().is_some_and(|stem| stem == "cut"))
+        .flat_map(|dir| paths_in(files, &dir))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+        .filter_map(|path| files.read(&path).ok())
+        .collect()
+}
+
+fn paths_in(files: &dyn Files, dir: &Path) -> Vec<PathBuf> {
+    files.list(dir).unwrap_or_default().into_iter().map(|entry| dir.join(entry.name)).collect()
 }

@@ -1,6 +1,7 @@
 //! A member of a consumer group. It consumes and commits, and now and then stalls, leaves or crashes, and returns.
 //!
-//! `protocols` gets its assignment, and `reading` its records and offsets. [`crate::groups`] has what is demanded.
+//! `protocols` gets its assignment, and `reading` its records and offsets. [`crate::groups`] has
+//! the invariants.
 
 mod protocols;
 mod reading;
@@ -30,13 +31,14 @@ const REBALANCE_LIMIT_MS: u64 = SESSION_MS as u64 + TIME_LIMIT_MS;
 /// The shortest pause between two rounds. The longest is twice that.
 const PAUSE_MS: u16 = 800;
 
-/// A partition, which is not that of another topic with the same name.
+/// A partition by topic id, so that it differs from the partition of another topic with the same
+/// name.
 type Part = (TopicId, PartitionId);
 
 /// A member's position in a partition.
 #[derive(Clone)]
 struct Position {
-    place: TopicPartition,
+    tp: TopicPartition,
     topic_id: TopicId,
     offset: Offset,
     is_committed: bool,
@@ -65,7 +67,7 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Vec<JoinHandle<()>>
             let cluster = shared.tool(Duration::ZERO);
             let random = Random::new(random.next_u64());
             let member = Member {
-                client: Client { cluster, random, ..Client::aside(name, shared) },
+                client: Client { cluster, random, ..Client::for_task(name, shared) },
                 protocol,
                 coordinator: None,
                 membership: Membership::new(String::new(), 0),
@@ -81,6 +83,8 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Vec<JoinHandle<()>>
 }
 
 impl Member {
+    /// Runs rounds until the task is aborted, and publishes the member's assignment after each good
+    /// one.
     async fn run(mut self) {
         let groups = self.client.shared.groups.clone();
         loop {
@@ -92,8 +96,8 @@ impl Member {
             } else if !groups.borrow().is_calm && self.client.random.below(20) == 0 {
                 self.stay_away().await;
             } else {
-                let places = self.owned.values().flatten().map(|it| it.place.clone());
-                let assignment = (self.membership.epoch, places.collect());
+                let tps = self.owned.values().flatten().map(|position| position.tp.clone());
+                let assignment = (self.membership.epoch, tps.collect());
                 groups.borrow_mut().assignments(self.protocol).insert(self.client.name, assignment);
             }
         }
@@ -103,10 +107,11 @@ impl Member {
     async fn round(&mut self) -> Result<(), ClientError> {
         let mut topics = vec![TOPIC.to_owned()];
         let undone = self.client.shared.groups.borrow().undone.clone();
-        topics.extend(undone.map(|it| it.place.topic));
+        topics.extend(undone.map(|undone| undone.tp.topic));
         if topics.len() > 1 || self.client.cluster.topic_id(TOPIC).is_none() {
             self.client.cluster.metadata(Some(&topics), false).await?;
         }
+
         // As with automatic commits, a position is committed a round later, when the partition may be gone.
         self.commit_positions().await;
         let assigned = self.assignment(topics).await?;
@@ -115,13 +120,15 @@ impl Member {
             self.owned.entry(*part).or_default();
         }
         self.repeat_old_commits().await;
+
         for part in assigned {
             self.consume(part).await?;
         }
         Ok(())
     }
 
-    /// Is silent for longer than a session. Unless the member has crashed, it then commits as if nothing had happened.
+    /// Stalls, leaves or crashes, and is silent for longer than a session. Unless the member has
+    /// crashed, it then commits as if nothing had happened.
     async fn stay_away(&mut self) {
         let (event, verb) = *self.client.random.one(&[
             (Event::MemberStall, "stalls"),
@@ -134,9 +141,12 @@ impl Member {
         if event == Event::MemberLeave {
             self.leave().await;
         }
+
         self.sleep_at_least(SESSION_MS + PAUSE_MS).await;
         if event != Event::MemberCrash {
-            self.owned.values_mut().flatten().for_each(|it| it.is_committed = false);
+            for position in self.owned.values_mut().flatten() {
+                position.is_committed = false;
+            }
             self.commit_positions().await;
         }
         if event != Event::MemberStall {
@@ -171,9 +181,12 @@ impl Member {
                 self.client.shared.connect(node.id, REBALANCE_LIMIT_MS).await?
             }
         };
+
         let asking = timeout(Duration::from_millis(limit_ms), connection.send(request, version));
-        let late = |_| Err(ClientError::Timeout("the coordinator does not answer".to_owned()));
-        let answer = asking.await.unwrap_or_else(late)?;
+        let Ok(answer) = asking.await else {
+            return Err(ClientError::Timeout("the coordinator does not answer".to_owned()));
+        };
+        let answer = answer?;
         self.coordinator = Some(connection);
         Ok(answer)
     }

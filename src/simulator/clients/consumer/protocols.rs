@@ -53,11 +53,12 @@ impl Member {
     /// A heartbeat with all fields, so that a lost response does no harm.
     fn heartbeat(&self) -> ConsumerGroupHeartbeatRequest {
         let parts = Vec::from_iter(self.owned.keys());
-        let owned = parts.chunk_by(|one, next| one.0 == next.0).map(|parts| TopicPartitions {
-            topic_id: parts[0].0,
-            partitions: parts.iter().map(|part| part.1).collect(),
-            ..Default::default()
-        });
+        let owned =
+            parts.chunk_by(|previous, next| previous.0 == next.0).map(|parts| TopicPartitions {
+                topic_id: parts[0].0,
+                partitions: parts.iter().map(|part| part.1).collect(),
+                ..Default::default()
+            });
         ConsumerGroupHeartbeatRequest {
             group_id: self.protocol.group().to_owned(),
             member_id: self.membership.id.clone(),
@@ -69,6 +70,7 @@ impl Member {
         }
     }
 
+    /// Sends a heartbeat of the consumer protocol, and returns the partitions that it assigns.
     async fn consumer_assignment(&mut self) -> Result<Vec<Part>, ClientError> {
         if self.membership.epoch == 0 {
             // Each attempt has its own id. One that arrives late would otherwise give up the member's partitions.
@@ -77,10 +79,16 @@ impl Member {
         let answer = self.ask(&self.heartbeat(), 1, TIME_LIMIT_MS).await?;
         ClientError::check(answer.error_code, None)?;
         self.membership = Membership::new(self.membership.id.clone(), answer.member_epoch);
-        let topics = answer.assignment.iter().flat_map(|it| &it.topic_partitions);
-        Ok(topics.flat_map(|it| it.partitions.iter().map(|at| (it.topic_id, *at))).collect())
+        Ok(answer
+            .assignment
+            .iter()
+            .flat_map(|assignment| &assignment.topic_partitions)
+            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+            .collect())
     }
 
+    /// Returns the member's partitions in the classic protocol. Joins again first if its
+    /// subscription `has_changed`, or the group is rebalancing.
     async fn classic_assignment(&mut self, has_changed: bool) -> Result<Vec<Part>, ClientError> {
         if has_changed || self.membership.epoch == 0 || self.is_rebalancing().await? {
             self.membership.epoch = 0;
@@ -88,8 +96,8 @@ impl Member {
             let joined = self.join().await?;
             self.sync(joined).await?;
         }
-        let id = |place: &TopicPartition| self.client.cluster.topic_id(&place.topic);
-        Ok(self.named.iter().filter_map(|place| Some((id(place)?, place.partition))).collect())
+        let id = |tp: &TopicPartition| self.client.cluster.topic_id(&tp.topic);
+        Ok(self.named.iter().filter_map(|tp| Some((id(tp)?, tp.partition))).collect())
     }
 
     /// Sends a classic heartbeat.
@@ -133,29 +141,32 @@ impl Member {
         };
         let synced = self.ask(&request, 4, REBALANCE_LIMIT_MS).await?;
         ClientError::check(synced.error_code, None)?;
+
         let (assignment, _) = ConsumerProtocolAssignment::decode_versioned(synced.assignment)?;
-        let places = assignment.assigned_partitions.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|at| TopicPartition::new(&topic.topic, *at))
+        let tps = assignment.assigned_partitions.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|index| TopicPartition::new(&topic.topic, *index))
         });
-        self.named = places.collect();
+        self.named = tps.collect();
         self.membership = Membership::new(joined.member_id, joined.generation_id);
         Ok(())
     }
 
-    /// Deals the partitions out to the members, which only the leader knows. Each generation moves them.
+    /// Deals the partitions out to the members, whom only the group's leader gets to know. Each
+    /// generation shifts them to the next member.
     fn assign(
         &self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
-        let mut places = topics::partitions(&self.client.shared.site);
-        places.retain(|place| place.topic == TOPIC);
-        places.extend(self.topics[1..].iter().map(|topic| TopicPartition::new(topic, 0)));
+        let mut tps = topics::partitions(&self.client.shared.site);
+        tps.retain(|tp| tp.topic == TOPIC);
+        tps.extend(self.topics[1..].iter().map(|topic| TopicPartition::new(topic, 0)));
+
         let count = joined.members.len();
         let mut assignments = Vec::new();
         for (turn, member) in (joined.generation_id.unsigned_abs() as usize..).zip(&joined.members)
         {
-            let dealt = places.iter().skip(turn % count).step_by(count);
-            let topics = by_topic(dealt.map(|place| (place, place.partition))).into_iter().map(
+            let dealt = tps.iter().skip(turn % count).step_by(count);
+            let topics = by_topic(dealt.map(|tp| (tp, tp.partition))).into_iter().map(
                 |(topic, partitions)| consumer_protocol::TopicPartition {
                     topic: topic.to_owned(),
                     partitions,

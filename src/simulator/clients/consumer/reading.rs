@@ -25,7 +25,7 @@ impl Member {
         };
         let Some(mut position) = position else { return Ok(()) };
         if self.read(&mut position).await.is_none() {
-            self.client.cluster.forget_leader(&position.place);
+            self.client.cluster.forget_leader(&position.tp);
         }
         self.owned.insert(part, Some(position));
         Ok(())
@@ -34,9 +34,11 @@ impl Member {
     /// The position at the group's committed offset; none while the member or the coordinator lacks the topic.
     async fn committed(&mut self, part: Part) -> Result<Option<Position>, ClientError> {
         let (topic_id, partition) = part;
-        let is_it = |name: &&String| self.client.cluster.topic_id(name) == Some(topic_id);
-        let Some(name) = self.topics.iter().find(is_it) else { return Ok(None) };
-        let place = TopicPartition::new(name, partition);
+        let name =
+            self.topics.iter().find(|name| self.client.cluster.topic_id(name) == Some(topic_id));
+        let Some(name) = name else { return Ok(None) };
+        let tp = TopicPartition::new(name, partition);
+
         let mut request = requests::committed(self.protocol.group(), "");
         let group = &mut request.groups[0];
         if self.protocol == Protocol::Consumer {
@@ -47,52 +49,65 @@ impl Member {
             topic.topic_id = topic_id;
             topic.partition_indexes = vec![partition];
         }
+
         let answer = self.ask(&request, OFFSETS_BY_ID, TIME_LIMIT_MS).await?;
         ClientError::check(answer.groups[0].error_code, None)?;
-        let mut partitions = answer.groups[0].topics.iter().flat_map(|it| &it.partitions);
-        let Some(found) = partitions.find(|it| it.error_code == 0) else { return Ok(None) };
-        if found.metadata.as_deref() == Some(FENCED) {
-            self.report(&format!("has stored a fenced commit for {place}"));
+        let mut partitions = answer.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
+        let Some(stored) = partitions.find(|partition| partition.error_code == 0) else {
+            return Ok(None);
+        };
+        if stored.metadata.as_deref() == Some(FENCED) {
+            self.report(&format!("has stored a fenced commit for {tp}"));
         }
+
         self.client.shared.event_log.count(Event::AssignedPartition, 1);
-        let offset = found.committed_offset.max(0);
+        let offset = stored.committed_offset.max(0);
         let name = self.client.name;
-        self.client.shared.event_log.note(format!("{name} takes {place} over at {offset}"));
-        Ok(Some(Position { place, topic_id, offset, is_committed: false }))
+        self.client.shared.event_log.note(format!("{name} takes {tp} over at {offset}"));
+        Ok(Some(Position { tp, topic_id, offset, is_committed: false }))
     }
 
-    /// Fetches once. If the position is ahead of the group, the fetch begins earlier, to show what is skipped.
+    /// Fetches once, and consumes the records from `position` on. If the position is ahead of what
+    /// the group has consumed, the fetch begins earlier, to find the records that were skipped.
+    /// `None` if the fetch fails.
     async fn read(&mut self, position: &mut Position) -> Option<()> {
         let shared = self.client.shared.clone();
-        let place = position.place.clone();
-        let undone = match &*place.topic {
+        let tp = position.tp.clone();
+        // Any other topic is the one that `undoer` deletes and restores. Only its original records
+        // count, not those of a namesake.
+        let undone = match &*tp.topic {
             TOPIC => None,
-            _ => {
-                Some(shared.groups.borrow().undone.clone().filter(|it| it.place == place)?.records)
-            }
+            _ => Some(
+                shared.groups.borrow().undone.clone().filter(|undone| undone.tp == tp)?.records,
+            ),
         };
-        let start = undone.as_ref().and_then(|all| all.keys().next().copied()).unwrap_or(0);
-        let next = shared.groups.borrow_mut().progress(self.protocol, &place).next();
-        let found = self.fetch(position, position.offset.min(next).max(start)).await?;
+        let start = undone.as_ref().and_then(|records| records.keys().next().copied()).unwrap_or(0);
+        let first_unconsumed = shared.groups.borrow_mut().progress(self.protocol, &tp).next();
+        let fetched =
+            self.fetch(position, position.offset.min(first_unconsumed).max(start)).await?;
+
         let mut groups = shared.groups.borrow_mut();
-        let consumed = &mut groups.progress(self.protocol, &place).consumed;
-        for (offset, value) in found {
-            let counts = undone.as_ref().is_none_or(|all| all.get(&offset) == Some(&value));
+        let consumed = &mut groups.progress(self.protocol, &tp).consumed;
+        for (offset, value) in fetched {
+            let counts = undone.as_ref().is_none_or(|records| records.get(&offset) == Some(&value));
             if offset < position.offset {
                 if counts && !consumed.contains(&offset) {
                     self.report(&format!(
-                        "skips {place}@{offset}, and goes on at {}",
+                        "skips {tp}@{offset}, and goes on at {}",
                         position.offset
                     ));
                     break;
                 }
                 continue;
             }
+
             position.offset = offset + 1;
             position.is_committed = false;
-            consumed.extend(counts.then_some(offset));
+            if counts {
+                consumed.insert(offset);
+            }
             if undone.is_none() {
-                shared.known.borrow_mut().learn(&place, offset, &value, "consumed in a group");
+                shared.known.borrow_mut().learn(&tp, offset, &value, "consumed in a group");
                 shared.event_log.count(Event::GroupRecord, 1);
             } else if counts {
                 // One record in a round, so that some are left at the deletion, and a namesake's position is ahead.
@@ -103,21 +118,28 @@ impl Member {
     }
 
     async fn fetch(&mut self, position: &Position, from: Offset) -> Option<Vec<(Offset, String)>> {
-        let place = &position.place;
-        let target = partition::Target::from(place).with_id(position.topic_id);
+        let tp = &position.tp;
+        let target = partition::Target::from(tp).with_id(position.topic_id);
         let request = fetch::request([target.read_from(from, 1 << 20)]);
-        let answer = self.client.ask_leader(place, &request, FETCH_BY_ID).await.ok()?;
-        let data = fetch::partitions(answer).ok()?.pop().filter(|it| it.error_code == 0)?;
-        let report = |error| self.report(&format!("cannot read {place}@{from}: {error}"));
-        Some(records::read(&data, from).map_err(report).ok()?.0)
+        let answer = self.client.ask_leader(tp, &request, FETCH_BY_ID).await.ok()?;
+        let data = fetch::partitions(answer).ok()?.pop().filter(|data| data.error_code == 0)?;
+        match records::read(&data, from) {
+            Ok((records, _)) => Some(records),
+            Err(error) => {
+                self.report(&format!("cannot read {tp}@{from}: {error}"));
+                None
+            }
+        }
     }
 
     /// Commits the positions that are new, until a response is missing.
     pub(super) async fn commit_positions(&mut self) {
         let membership = self.membership.clone();
         for (part, position) in self.owned.clone() {
-            let Some(position) = position.filter(|it| !it.is_committed) else { continue };
-            if position.place.topic == TOPIC {
+            let Some(position) = position.filter(|position| !position.is_committed) else {
+                continue;
+            };
+            if position.tp.topic == TOPIC {
                 self.last_commits.insert(part.1, (membership.clone(), position.clone()));
             }
             let Ok(is_committed) = self.commit(&membership, &position).await else { return };
@@ -129,48 +151,55 @@ impl Member {
     pub(super) async fn repeat_old_commits(&mut self) {
         for (partition, (former, position)) in self.last_commits.clone() {
             // In its present epoch a member may commit for any partition, as in Kafka.
-            if former.epoch < self.membership.epoch && self.is_fenced(&former, &position.place) {
+            if former.epoch < self.membership.epoch && self.is_fenced(&former, &position.tp) {
                 self.last_commits.remove(&partition);
                 drop(self.commit(&former, &position).await);
             }
         }
     }
 
-    fn is_fenced(&self, by: &Membership, place: &TopicPartition) -> bool {
+    fn is_fenced(&self, membership: &Membership, tp: &TopicPartition) -> bool {
         let mut groups = self.client.shared.groups.borrow_mut();
-        place.topic == TOPIC && groups.progress(self.protocol, place).is_fenced(by)
+        tp.topic == TOPIC && groups.progress(self.protocol, tp).is_fenced(membership)
     }
 
-    /// Sends one commit, and returns whether it is accepted.
-    async fn commit(&mut self, by: &Membership, position: &Position) -> Result<bool, ClientError> {
-        let Position { place, offset, .. } = position;
-        let is_fenced = self.is_fenced(by, place);
-        let mut request = requests::commit(self.protocol.group(), &place.topic, *offset);
-        request.member_id.clone_from(&by.id);
-        request.generation_id_or_member_epoch = by.epoch;
+    /// Sends one commit as `membership`, and returns whether it is accepted. Reports a finding if
+    /// the commit of a fenced member is.
+    async fn commit(
+        &mut self,
+        membership: &Membership,
+        position: &Position,
+    ) -> Result<bool, ClientError> {
+        let Position { tp, offset, .. } = position;
+        let is_fenced = self.is_fenced(membership, tp);
+        let mut request = requests::commit(self.protocol.group(), &tp.topic, *offset);
+        request.member_id.clone_from(&membership.id);
+        request.generation_id_or_member_epoch = membership.epoch;
         let topic = &mut request.topics[0];
         topic.topic_id = position.topic_id;
-        topic.partitions[0].partition_index = place.partition;
+        topic.partitions[0].partition_index = tp.partition;
         topic.partitions[0].committed_metadata = is_fenced.then(|| FENCED.to_owned());
         // In the consumer protocol the name is enough: the coordinator knows whether the member has a namesake.
         let version = OFFSETS_BY_ID - i16::from(self.protocol == Protocol::Consumer);
+
         let sent = Instant::now();
         let answer = self.ask(&request, version, TIME_LIMIT_MS).await?;
         let code = answer.topics[0].partitions[0].error_code;
+
         let shared = &self.client.shared;
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) if is_fenced => {
                 self.report(&format!(
-                    "has accepted a fenced commit for {place} in epoch {}",
-                    by.epoch
+                    "has accepted a fenced commit for {tp} in epoch {}",
+                    membership.epoch
                 ));
             }
             Some(ErrorCode::None) => {
                 shared
                     .groups
                     .borrow_mut()
-                    .progress(self.protocol, place)
-                    .confirm(by, sent, *offset);
+                    .progress(self.protocol, tp)
+                    .confirm(membership, sent, *offset);
                 shared.event_log.count(Event::MemberCommit, 1);
             }
             Some(
@@ -191,6 +220,6 @@ impl Member {
 
     fn report(&self, what: &str) {
         let group = self.protocol.group();
-        self.client.shared.event_log.find(format!("{}: {group} {what}", self.client.name));
+        self.client.shared.event_log.report(format!("{}: {group} {what}", self.client.name));
     }
 }

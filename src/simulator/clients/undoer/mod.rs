@@ -40,7 +40,7 @@ pub(super) async fn run(mut client: Client) {
     topics::set(&mut client, ResourceType::BROKER, "", &[(WINDOW, "864000000")]).await;
     for round in 0.. {
         let name = format!("figs-{round}");
-        if one_round(&mut client, &name).await.is_none() {
+        if run_round(&mut client, &name).await.is_none() {
             client.shared.event_log.count(Event::NotUndone, 1);
         }
         client.shared.groups.borrow_mut().undone = None;
@@ -59,35 +59,40 @@ pub(super) async fn run(mut client: Client) {
 async fn fill(client: &mut Client, name: &str, word: &str) -> Option<Records> {
     let mut request = requests::create(name, 1, &[("retention.ms", "-1"), ("segment.ms", "1000")]);
     request.topics[0].replication_factor = 3;
-    topics::insist(client, &request).await;
-    let place = TopicPartition::new(name, 0);
+    topics::create_until_done(client, &request).await;
+    let tp = TopicPartition::new(name, 0);
     let mut records = Records::new();
     for number in 0..4 {
         let value = format!("{name}/{word}/{number}");
         let batch = requests::batch(std::slice::from_ref(&value), None);
-        records.insert(client.deliver(&place, batch, ErrorCode::is_retriable).await.ok()?, value);
+        records.insert(client.deliver(&tp, batch, ErrorCode::is_retriable).await.ok()?, value);
         client.pause(300).await;
     }
     Some(records)
 }
 
-async fn one_round(client: &mut Client, name: &str) -> Option<()> {
-    let place = TopicPartition::new(name, 0);
+/// Fills the topic `name`, destroys something of it, undoes that, and checks the result. `None` if
+/// the round could not be completed, as when undo refuses or warns.
+async fn run_round(client: &mut Client, name: &str) -> Option<()> {
+    let tp = TopicPartition::new(name, 0);
     let mut records = fill(client, name, "first").await?;
     if client.random.below(5) == 0 {
         return shorten_retention(client, name).await;
     }
+
+    // Delete the first records, if any. `records` keeps the deleted ones.
     let start = *records.keys().nth(client.random.below(3))?;
     let living = records.split_off(&start);
-    let request = partitions::delete_records_request([(&place, start)], 2_000);
+    let request = partitions::delete_records_request([(&tp, start)], 2_000);
     while !client
-        .ask_leader(&place, &request, 2)
+        .ask_leader(&tp, &request, 2)
         .await
-        .is_ok_and(|it| it.topics[0].partitions[0].error_code == 0)
+        .is_ok_and(|answer| answer.topics[0].partitions[0].error_code == 0)
     {
-        client.cluster.forget_leader(&place);
+        client.cluster.forget_leader(&tp);
         client.pause(500).await;
     }
+
     if records.is_empty() || client.random.below(2) == 0 {
         return delete_topic(client, name, start, &living).await;
     }
@@ -98,7 +103,8 @@ async fn one_round(client: &mut Client, name: &str) -> Option<()> {
     Some(())
 }
 
-/// The records have timestamps of long ago, so any retention deletes them.
+/// Shortens the topic's retention, undoes that, and checks that the setting is back. The records
+/// have timestamps of long ago, so any retention deletes them.
 async fn shorten_retention(client: &mut Client, name: &str) -> Option<()> {
     topics::set(client, ResourceType::TOPIC, name, &[("retention.ms", "1000")]).await;
     client.pause(8_000).await;
@@ -108,37 +114,43 @@ async fn shorten_retention(client: &mut Client, name: &str) -> Option<()> {
     for _ in 0..300 {
         let described =
             settings::values(&mut client.cluster, settings::TOPIC, name, &["retention.ms"]).await;
-        if described.is_ok_and(|it| it.get("retention.ms") == Some(&Some("-1".to_owned()))) {
+        if described.is_ok_and(|values| values.get("retention.ms") == Some(&Some("-1".to_owned())))
+        {
             client.shared.event_log.count(Event::UndoneAgain, 1);
             return Some(());
         }
         client.pause(2_000).await;
     }
-    client.shared.event_log.find(format!("{name} has the wrong retention after its undo"));
+    client.shared.event_log.report(format!("{name} has the wrong retention after its undo"));
     Some(())
 }
 
+/// Deletes the topic `name`, which begins at `start` and has `records`, undoes that, and checks
+/// what returns. Around the deletion a group has an offset, a transaction commits, and sometimes
+/// members consume the topic or a namesake takes its place.
 async fn delete_topic(
     client: &mut Client,
     name: &str,
     start: Offset,
     records: &Records,
 ) -> Option<()> {
-    let place = TopicPartition::new(name, 0);
-    let position = [(place.clone(), start + 1)].into();
+    let tp = TopicPartition::new(name, 0);
+    let position = [(tp.clone(), start + 1)].into();
     while offsets::commit(&mut client.cluster, GROUP, &Committer::default(), &position)
         .await
         .is_err()
     {
         client.pause(500).await;
     }
+
     let has_members = client.shared.site.features.groups && client.random.below(4) > 0;
     if has_members {
-        let undone = Undone { place: place.clone(), records: records.clone() };
+        let undone = Undone { tp: tp.clone(), records: records.clone() };
         client.shared.groups.borrow_mut().undone = Some(undone);
         client.pause(4_000).await;
     }
     let transaction = begin_transaction(client, name).await;
+
     // By its id: a copy of the request that arrives late must not hit a later topic of this name.
     while client.cluster.topic_id(name).is_none() {
         client.pause(200).await;
@@ -152,7 +164,9 @@ async fn delete_topic(
     {
         client.pause(500).await;
     }
-    let namesake = if client.random.below(2) == 0 { replace(client, name).await } else { None };
+
+    let namesake =
+        if client.random.below(2) == 0 { create_namesake(client, name).await } else { None };
     let transaction = match transaction {
         Some((offset, ending)) => ending.await.ok()?.map(|is_committed| (offset, is_committed)),
         None => None,
@@ -160,18 +174,21 @@ async fn delete_topic(
     if has_members && namesake.is_some() {
         tokio::time::sleep(MEMBERS_WAIT).await;
     }
+
     operator::undo(client, name, ": deleted").await?;
+    // The second round checks that repeating the command changes nothing.
     for event in [Event::UndoneTopic, Event::UndoneAgain] {
         check(client, name, start, records, event).await;
         if let Some(records) = &namesake {
             check(client, &format!("{name}-interim"), 0, records, Event::UndoneNamesake).await;
         }
-        check_offset(client, &place, start + 1).await;
+        check_offset(client, &tp, start + 1).await;
         if let Some((offset, is_committed)) = transaction {
-            check_transaction(client, &place, offset, is_committed).await;
+            check_transaction(client, &tp, offset, is_committed).await;
         }
         operator::repeat(client, name).await;
     }
+
     if has_members {
         tokio::time::sleep(MEMBERS_WAIT).await;
         client.shared.event_log.count(Event::UndoneWithMembers, 1);
@@ -180,9 +197,9 @@ async fn delete_topic(
 }
 
 /// Creates the deleted topic again. Returns its records, unless a broker that lags has taken some for the first topic.
-async fn replace(client: &mut Client, name: &str) -> Option<Records> {
-    let place = TopicPartition::new(name, 0);
-    client.cluster.forget_leader(&place);
+async fn create_namesake(client: &mut Client, name: &str) -> Option<Records> {
+    let tp = TopicPartition::new(name, 0);
+    client.cluster.forget_leader(&tp);
     fill(client, name, "second").await.filter(|records| records.keys().copied().eq(0..4))
 }
 
@@ -192,7 +209,7 @@ async fn begin_transaction(
     client: &mut Client,
     name: &str,
 ) -> Option<(Offset, JoinHandle<Option<bool>>)> {
-    let mut writer = Client::aside("fig-writer", &client.shared);
+    let mut writer = Client::for_task("fig-writer", &client.shared);
     let producer = transactions::retry(&mut writer, transactions::begin).await.ok()?;
     let mut batch = BatchBuilder::new().producer(producer.0, producer.1, 0).transactional(true);
     batch.append(1_000, None, Some(b"in a transaction"));
@@ -200,7 +217,7 @@ async fn begin_transaction(
     let most_ms = *client.random.one(&[1, 20, 200]);
     let ending = task::spawn(async move {
         writer.pause(most_ms).await;
-        let request = transactions::ending(&writer, producer, true);
+        let request = transactions::end_request(&writer, producer, true);
         match transactions::end(&mut writer, &request).await {
             Ok(_) => Some(true),
             Err(error) => (error.code() == Some(ErrorCode::TransactionAbortable)).then_some(false),
@@ -209,12 +226,11 @@ async fn begin_transaction(
     Some((offset, ending))
 }
 
-async fn check_offset(client: &mut Client, place: &TopicPartition, offset: Offset) {
+/// Checks that the group's committed offset has returned with the topic.
+async fn check_offset(client: &mut Client, tp: &TopicPartition, offset: Offset) {
     let found = loop {
-        match offsets::committed(&mut client.cluster, GROUP, Some(std::slice::from_ref(place)))
-            .await
-        {
-            Ok(found) => break found.get(place).map(|it| it.offset),
+        match offsets::committed(&mut client.cluster, GROUP, Some(std::slice::from_ref(tp))).await {
+            Ok(found) => break found.get(tp).map(|committed| committed.offset),
             Err(_) => client.pause(500).await,
         }
     };
@@ -222,59 +238,67 @@ async fn check_offset(client: &mut Client, place: &TopicPartition, offset: Offse
         client
             .shared
             .event_log
-            .find(format!("{place} has returned with the offset {found:?}, not {offset}"));
+            .report(format!("{tp} has returned with the offset {found:?}, not {offset}"));
     }
 }
 
+/// Checks that the transaction whose record is at `offset` has the same outcome in the restored
+/// topic.
 async fn check_transaction(
     client: &mut Client,
-    place: &TopicPartition,
+    tp: &TopicPartition,
     offset: Offset,
     is_committed: bool,
 ) {
-    let found = loop {
-        match client.fetch(place, offset, true).await {
-            Ok(found) if found.last_stable_offset > offset => break found,
+    let partition = loop {
+        match client.fetch(tp, offset, true).await {
+            Ok(partition) if partition.last_stable_offset > offset => break partition,
             _ => client.pause(300).await,
         }
     };
-    let is_aborted =
-        found.aborted_transactions.iter().flatten().any(|it| it.first_offset == offset);
+    let is_aborted = partition
+        .aborted_transactions
+        .iter()
+        .flatten()
+        .any(|aborted| aborted.first_offset == offset);
     if is_aborted == is_committed {
         let outcome = if is_committed { "committed" } else { "refused" };
         return client
             .shared
             .event_log
-            .find(format!("the {outcome} transaction in {place} has returned otherwise"));
+            .report(format!("the {outcome} transaction in {tp} has returned otherwise"));
     }
     client.shared.event_log.count(Event::UndoneTransaction, 1);
 }
 
 /// Reads a restored topic, which must begin at `start` and have these records.
 async fn check(client: &mut Client, name: &str, start: Offset, records: &Records, event: Event) {
-    let place = TopicPartition::new(name, 0);
+    let tp = TopicPartition::new(name, 0);
     let event_log = client.shared.event_log.clone();
     for (offset, value) in records {
-        let found = loop {
-            match client.fetch(&place, *offset, false).await {
-                Ok(found) if found.records.as_ref().is_some_and(|it| !it.is_empty()) => {
-                    break found;
+        let partition = loop {
+            match client.fetch(&tp, *offset, false).await {
+                Ok(partition)
+                    if partition.records.as_ref().is_some_and(|bytes| !bytes.is_empty()) =>
+                {
+                    break partition;
                 }
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                    return event_log.find(format!("{place} has returned without offset {offset}"));
+                    return event_log.report(format!("{tp} has returned without offset {offset}"));
                 }
                 _ => client.pause(300).await,
             }
         };
-        let bytes = found.records.unwrap_or_default();
+
+        let bytes = partition.records.unwrap_or_default();
         let is_there = split(&bytes).flatten().next().is_some_and(|batch| {
             batch.header().base_offset == *offset
-                && batch.bytes().windows(value.len()).any(|it| it == value.as_bytes())
+                && batch.bytes().windows(value.len()).any(|window| window == value.as_bytes())
         });
-        if !is_there || found.log_start_offset != start {
-            let begin = found.log_start_offset;
-            return event_log.find(format!(
-                "{place} must begin at {start} with {value} at {offset}, and begins at {begin}"
+        if !is_there || partition.log_start_offset != start {
+            let begin = partition.log_start_offset;
+            return event_log.report(format!(
+                "{tp} must begin at {start} with {value} at {offset}, and begins at {begin}"
             ));
         }
     }
