@@ -45,7 +45,8 @@ impl Machine {
         let version = self.image().features.metadata_version();
         let node_without_groups = self.node_without_groups();
         for creation in &request.creations {
-            // A new denial for a group is refused while some node would ignore it.
+            // A new DENY for a group of users (not a consumer group) is refused while some node
+            // does not know such groups: that node would ignore the ACL, and let their members in.
             let verdict = validate(creation, version).and_then(|acl| match &node_without_groups {
                 Some(node) if acl.is_group_denial() && !self.image().acls.contains(&acl) => {
                     Err(groups::ignored_denial(node))
@@ -75,8 +76,8 @@ impl Machine {
         Decision::atomic(records, CreateAclsResponse { results, ..Default::default() })
     }
 
-    /// Names a node that would ignore a denial for a group or a role. `None` if there is none, or
-    /// if `authorizer.groups.enable` is off.
+    /// Names a node that would ignore a DENY for a group of users or a role. `None` if there is no
+    /// such node, or if `authorizer.groups.enable` is off.
     fn node_without_groups(&self) -> Option<String> {
         if !self.settings.config.authorizer_groups_enable() {
             return None;
@@ -243,21 +244,20 @@ fn invalid_field(what: &str, value: Option<&str>) -> ApiError {
 }
 
 fn parse(filter: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
-    let unknown_pattern = || invalid("Unknown patternFilter.");
-    let unknown_entry = || invalid("Unknown entryFilter.");
-    let resource_type =
-        ResourceType::from_code(filter.resource_type_filter).ok_or_else(unknown_pattern)?;
-    let pattern_type =
-        PatternType::from_code(filter.pattern_type_filter).ok_or_else(unknown_pattern)?;
+    let resource_type = ResourceType::from_code(filter.resource_type_filter)
+        .ok_or_else(|| invalid("Unknown patternFilter."))?;
+    let pattern_type = PatternType::from_code(filter.pattern_type_filter)
+        .ok_or_else(|| invalid("Unknown patternFilter."))?;
     Ok(AclFilter {
         resource_type,
         name: filter.resource_name_filter.clone(),
         pattern_type,
         principal: filter.principal_filter.clone(),
         host: filter.host_filter.clone(),
-        operation: Operation::from_code(filter.operation).ok_or_else(unknown_entry)?,
+        operation: Operation::from_code(filter.operation)
+            .ok_or_else(|| invalid("Unknown entryFilter."))?,
         permission_type: PermissionType::from_code(filter.permission_type)
-            .ok_or_else(unknown_entry)?,
+            .ok_or_else(|| invalid("Unknown entryFilter."))?,
     })
 }
 

@@ -55,6 +55,8 @@ pub(crate) fn records(
         records
             .push(setting_record("min.insync.replicas", config.min_insync_replicas().to_string()));
     }
+    // The undo window is how long `vltava undo` can take back a deletion. A new cluster stores its
+    // initial value, unless the node's own configuration sets the window.
     if config.undo_initial_window_ms() > 0 && !config.originals().contains_key(WINDOW) {
         records.push(setting_record(WINDOW, config.undo_initial_window_ms().to_string()));
     }

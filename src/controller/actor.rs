@@ -209,7 +209,9 @@ impl Controller {
                 continue;
             }
 
-            // The machine is pure, so it is given what it must know of the quorum and the clock.
+            // The machine is pure, so it cannot ask the quorum or the clock itself. Tell it the
+            // current `kraft.version`, why the quorum would refuse the next one, and the wall
+            // clock's offset.
             if let ControllerRequest::UpdateFeatures(_) = &ask.request {
                 let proposer = &self.spec.proposer;
                 let settings = &mut machine.settings;
@@ -219,12 +221,17 @@ impl Controller {
             machine.wall_ahead_ms = self.spec.clock.ahead_ms();
             let decision = machine.decide(&ask.request, &ask.context, now);
             if decision.upgrades_quorum {
-                // Append the records of earlier requests before the voter records, to keep the log in decision order.
+                // The request raises `kraft.version`, which the quorum writes itself, with the
+                // voters. Append the records of earlier requests first, to keep the log in the
+                // order of the decisions.
                 self.append(std::mem::take(&mut batches), std::mem::take(&mut answers), context);
-                self.write_voters(true, context);
+                let upgrade = true;
+                self.write_voters(upgrade, context);
             }
 
             self.queue_events(Some(&ask), &decision.records);
+            // Apply the records before they are committed, so that the next request sees their
+            // effect.
             let Some(machine) = self.machine.as_mut() else { return };
             if let Err(error) = apply_all(machine, &decision.records, now) {
                 return self.fail(&error, context);
@@ -237,6 +244,7 @@ impl Controller {
             machine.merge_changes();
         }
         self.append(batches, answers, context);
+        // Requests beyond the limit for one append are decided in another round.
         if !self.waiting.is_empty() {
             context.notify(Flush);
         }
@@ -300,7 +308,8 @@ impl Controller {
         self.await_commit(committed, context);
     }
 
-    /// Has the quorum append its voter records at the controller's next offset.
+    /// Has the quorum append its voter records at the controller's next offset. With `upgrade`,
+    /// these records also raise `kraft.version`.
     fn write_voters(&mut self, upgrade: bool, context: &mut Context<Self>) {
         let (Role::Active(epoch), Some(machine)) = (self.role, self.machine.as_mut()) else {
             return;
@@ -390,6 +399,8 @@ impl Controller {
         for ask in self.waiting.drain(..) {
             drop(ask.answer.send(Err(ErrorCode::NotController)));
         }
+        // A deliberate bug, which the simulator must find: report uncommitted changes as
+        // successful.
         let is_accepted = faults::is_planted("stale-controller-accepted");
         for (answer, reply) in self.pending.drain(..).flat_map(|pending| pending.answers) {
             drop(answer.send(if is_accepted { Ok(reply) } else { Err(ErrorCode::NotController) }));
@@ -404,7 +415,8 @@ impl Controller {
         }
     }
 
-    /// Handles the timers that are due, and schedules the next check.
+    /// Runs the periodic tasks that are due, such as fencing brokers whose sessions have expired,
+    /// and schedules the next check. Only the active controller does so.
     fn tick(&mut self, context: &mut Context<Self>) {
         if !matches!(self.role, Role::Active(_)) {
             return;
@@ -414,6 +426,8 @@ impl Controller {
         self.watch_links();
         if let Some(machine) = self.machine.as_mut() {
             machine.wall_ahead_ms = self.spec.clock.ahead_ms();
+            // If this timer is very late, the process was paused and received no heartbeats. The
+            // brokers are not to blame for that, so their sessions are extended.
             let late = self.tick_at.map_or(Duration::ZERO, |at| at.elapsed());
             let late_ms = Millis::try_from(late.as_millis()).unwrap_or(0);
             machine.heartbeats.extend_sessions(late_ms, now);
@@ -422,7 +436,8 @@ impl Controller {
         while let Some(records) = self.machine.as_mut().and_then(|machine| machine.due(now)) {
             self.queue_events(None, &records);
             let mut batches = Vec::new();
-            add_to_batches(&mut batches, records, false);
+            let atomic = false;
+            add_to_batches(&mut batches, records, atomic);
             self.write(batches, Vec::new(), context);
         }
 
@@ -464,6 +479,7 @@ impl Actor for Controller {
 impl Handler<Ask> for Controller {
     type Result = ();
 
+    /// Queues a request for the next [`Flush`], or refuses it if this controller is not active.
     fn handle(&mut self, ask: Ask, context: &mut Context<Self>) {
         if !matches!(self.role, Role::Active(_)) {
             drop(ask.answer.send(Err(ErrorCode::NotController)));
@@ -493,8 +509,8 @@ impl Handler<Ask> for Controller {
 impl Handler<Retire> for Controller {
     type Result = ();
 
-    fn handle(&mut self, retire: Retire, _: &mut Context<Self>) {
-        self.retire(retire.0);
+    fn handle(&mut self, Retire(retired): Retire, _: &mut Context<Self>) {
+        self.retire(retired);
     }
 }
 
@@ -513,6 +529,8 @@ impl Handler<QuorumEvent> for Controller {
     /// active when this node leads, and resigns when it no longer does.
     fn handle(&mut self, event: QuorumEvent, context: &mut Context<Self>) {
         match event {
+            // The quorum has replaced the state with a snapshot, so what this controller applied is
+            // outdated.
             QuorumEvent::Loaded { .. } if self.role != Role::Standby => {
                 self.resign(ErrorCode::NotController, context);
             }
@@ -524,6 +542,8 @@ impl Handler<QuorumEvent> for Controller {
                     Some(Machine::new(settings, Image::clone(&image), next_offset, seed));
             }
             QuorumEvent::Committed(batch) => self.replay(&batch, context),
+            // A controller is active only once. The restarted actor replays the log, and then
+            // leads.
             QuorumEvent::Leading(..) if self.role != Role::Standby => {
                 self.resign(ErrorCode::NotController, context);
             }
@@ -533,8 +553,12 @@ impl Handler<QuorumEvent> for Controller {
                 }
                 self.become_active(epoch, context);
             }
-            QuorumEvent::VotersDue => self.write_voters(false, context),
+            QuorumEvent::VotersDue => {
+                let upgrade = false;
+                self.write_voters(upgrade, context);
+            }
             QuorumEvent::RemovedFromVoters => {
+                // Give up the leadership only when all pending requests are committed and answered.
                 let (retired, is_retired) = oneshot::channel();
                 self.retire(retired);
                 let proposer = Arc::clone(&self.spec.proposer);
@@ -548,6 +572,8 @@ impl Handler<QuorumEvent> for Controller {
                 self.watch.detail("standby, no leader is known".to_owned())
             }
             QuorumEvent::Following(Some(id)) => {
+                // Remembered for the history, which names the predecessor when this node takes
+                // over.
                 if id != self.spec.settings.node_id {
                     self.followed = Some(id);
                 }

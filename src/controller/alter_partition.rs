@@ -56,19 +56,22 @@ impl Machine {
         records: &mut Vec<VersionedRecord>,
     ) -> TopicDataResponse {
         let topic = self.topic_by_id(data.topic_id);
-        let partitions = data.partitions.iter().map(|proposal| {
-            let isr = proposed_isr(proposal, version);
-            let altered = match topic {
-                Some(topic) => self.alter_isr(leader, topic, proposal, &isr, records),
-                None => Err(ErrorCode::UnknownTopicId),
-            };
-            altered.unwrap_or_else(|code| PartitionDataResponse {
-                partition_index: proposal.partition_index,
-                error_code: code.code(),
-                ..Default::default()
+        let partitions = data
+            .partitions
+            .iter()
+            .map(|proposal| {
+                let isr = proposed_isr(proposal, version);
+                let altered = match topic {
+                    Some(topic) => self.alter_isr(leader, topic, proposal, &isr, records),
+                    None => Err(ErrorCode::UnknownTopicId),
+                };
+                altered.unwrap_or_else(|code| PartitionDataResponse {
+                    partition_index: proposal.partition_index,
+                    error_code: code.code(),
+                    ..Default::default()
+                })
             })
-        });
-        let partitions = partitions.collect();
+            .collect();
         TopicDataResponse { topic_id: data.topic_id, partitions, ..Default::default() }
     }
 
@@ -92,8 +95,13 @@ impl Machine {
         }
         change.isr = isr.iter().map(|state| state.broker_id).collect();
         change.recovery = recovery(proposal)?;
+        // A new leader that is about to commit records of earlier epochs says where they end. The
+        // metadata stores that, so that a later comparison of the logs (`best_copy`) ranks its log
+        // correctly. The report counts only if it was made in the proposal's leader epoch.
         change.inherited = Inherited::of(&proposal.unknown_tags)
             .filter(|inherited| inherited.leader_epoch == proposal.leader_epoch);
+
+        // Without a record nothing changes, and the response has the current state.
         let Some(record) = change.build() else { return Ok(partition_response(index, partition)) };
 
         // The response contains the state after the record, which is not applied yet.
@@ -163,6 +171,7 @@ impl Machine {
             return false;
         }
         let Some(broker) = self.broker(state.broker_id) else { return false };
+        // The last condition is a deliberate bug, which the simulator must find.
         state.broker_epoch == ANY_EPOCH
             || state.broker_epoch == broker.epoch
             || faults::is_planted("joined-with-old-epoch")

@@ -55,7 +55,7 @@ impl LogReports {
 #[doc(alias = "UncleanRecoveryManager")]
 pub(crate) struct Candidate {
     pub(crate) id: NodeId,
-    /// What the broker has reported about its log; `None` until it has.
+    /// What the broker has reported about its log of the partition; `None` until it has reported.
     pub(crate) holding: Option<Holding>,
     /// Whether its broker has run for [`START_MS`].
     pub(crate) has_waited: bool,
@@ -84,22 +84,24 @@ impl Candidate {
 }
 
 /// Chooses the leader among all replicas of a partition, by the table in this file's header.
+/// The *best copy* is the log with the highest last leader epoch, and then the highest end offset.
 /// Returns `None` while the election must wait.
 pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<NodeId> {
     let log_end = |candidate: &Candidate| candidate.comparable_end(candidates);
 
-    // Of equal copies the first in the list wins, which is the preferred leader.
+    // Only a replica whose broker and disk work can win. `max_by_key` returns the last of equal
+    // copies, so the list is reversed to favour the preferred leader.
     let serving: Vec<_> = candidates.iter().filter(|candidate| candidate.may_lead).collect();
     let best = **serving
         .iter()
         .rev()
         .max_by_key(|candidate| (log_end(candidate), candidate.has_usable_log()))?;
 
-    // Any election may choose a copy that no other replica beats.
+    // Any election may choose a copy if all replicas have reported, and none has a better log.
     let have_all_reported = candidates
         .iter()
         .all(|candidate| candidate.holding.is_some_and(|holding| holding != Holding::Unknown));
-    // A complete replica is about to be elected in the ordinary way.
+    // An in-sync or eligible replica with a usable log is about to be elected in the ordinary way.
     let has_complete_replica =
         candidates.iter().any(|candidate| candidate.is_complete && candidate.has_usable_log());
     let is_best_of_all = have_all_reported
@@ -107,7 +109,8 @@ pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<Nod
         && candidates.iter().all(|candidate| log_end(candidate) <= log_end(&best))
         && !has_complete_replica;
 
-    // An election that may lose records only compares the brokers that serve.
+    // An election that may lose records compares only the brokers that serve. It waits for their
+    // reports, unless there is only one such broker and so nothing to compare.
     let is_best_serving = match best.holding {
         None => serving.len() == 1,
         Some(_) => {
@@ -134,10 +137,13 @@ impl Machine {
         for &node in &partition.replicas {
             let epoch = self.broker(node).map(|broker| broker.epoch);
             let cannot_report = epoch.is_some() && !RECOVERY.is_on_broker(self.image(), node);
+            // `is_planted` switches on a deliberate bug, which the simulator must find.
             if cannot_report || faults::is_planted("disaster-last-leader-leads") {
                 return None;
             }
 
+            // A report counts only if it is from the broker's current incarnation, and was made in
+            // the partition's current leader epoch. Otherwise the log may have changed since.
             let latest =
                 self.log_reports.0.get(&node).filter(|latest| Some(latest.broker_epoch) == epoch);
             let holding = latest

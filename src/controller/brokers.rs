@@ -71,6 +71,13 @@ impl BrokerTransition {
     }
 }
 
+impl BrokerTransition {
+    /// Whether the transition takes `node` out of the in-sync sets.
+    fn removes(&self, node: NodeId) -> bool {
+        self.removed == Some(node) || self.unclean == Some(node)
+    }
+}
+
 impl Machine {
     /// Counts a heartbeat before it is decided, so that a busy controller does not fence brokers that are alive. Only
     /// the broker's registered epoch has a session.
@@ -80,7 +87,9 @@ impl Machine {
         }
     }
 
-    /// Handles a heartbeat: fences, unfences or shuts down the broker as needed.
+    /// Handles a broker's heartbeat: renews its session, and moves it to its next state in the
+    /// diagram of this file's header. Also acts on what the heartbeat reports about log
+    /// directories, and about the logs of partitions without a leader.
     pub(crate) fn heartbeat(
         &mut self,
         request: &BrokerHeartbeatRequest,
@@ -111,6 +120,7 @@ impl Machine {
         let mut records = Vec::new();
         if current != next {
             match next {
+                // A fenced broker leads nothing, so it may stop without any record.
                 BrokerState::ShutdownNow if current == BrokerState::Fenced => {}
                 BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(id, &mut records),
                 BrokerState::Unfenced => self.unfence(id, epoch, &mut records),
@@ -121,7 +131,9 @@ impl Machine {
         // Update the heartbeat state before the records are committed, because the next heartbeat may come sooner.
         self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
         self.report_directories(request, &mut records);
-        // Two changes of one partition would both start from its present state. The next heartbeat repeats the report.
+        // Hold the elections that the reported log ends allow, but only if there are no other
+        // records: two changes of one partition would both start from its present state. Nothing is
+        // lost by waiting, since the next heartbeat repeats the report.
         if records.is_empty() {
             self.elect_reported(id, &mut records);
         }
@@ -154,7 +166,8 @@ impl Machine {
     }
 
     /// Writes the changes that follow from the failed and the cordoned log directories in a
-    /// heartbeat. The replicas in a failed directory leave their in-sync sets.
+    /// heartbeat. The replicas in a failed directory leave their in-sync sets. A cordoned directory
+    /// takes no new replicas (KIP-1066).
     fn report_directories(
         &self,
         request: &BrokerHeartbeatRequest,
@@ -183,7 +196,8 @@ impl Machine {
                 log_dirs: online,
                 ..empty_change(id, broker_epoch)
             };
-            records.push((MetadataRecord::BrokerRegistrationChange(change), 2));
+            let record_version = 2;
+            records.push((MetadataRecord::BrokerRegistrationChange(change), record_version));
             tracing::warn!(broker = id, offline = %in_brackets(&offline), "log directories went offline");
         }
 
@@ -197,7 +211,8 @@ impl Machine {
                     cordoned_log_dirs,
                     ..empty_change(id, broker_epoch)
                 };
-                records.push((MetadataRecord::BrokerRegistrationChange(change), 3));
+                let record_version = 3;
+                records.push((MetadataRecord::BrokerRegistrationChange(change), record_version));
             }
         }
     }
@@ -284,26 +299,28 @@ impl Machine {
         transition: BrokerTransition,
         records: &mut Vec<VersionedRecord>,
     ) {
-        // Judge brokers by their state after the transition, whose record is not applied to the image yet.
-        let is_leaving =
-            |node: NodeId| transition.removed == Some(node) || transition.unclean == Some(node);
-        let serves = |node: NodeId| {
-            (!is_leaving(node) && (transition.added == Some(node) || self.is_active(node)))
-                || faults::is_planted("fenced-broker-leads")
-        };
-
         for id in partitions {
             let Some((topic, partition)) = self.partition(id) else { continue };
             let mut change = self.change(topic, id.partition, partition, |node| {
-                serves(node) && self.has_online_directory(node, partition)
+                self.serves_after(transition, node) && self.has_online_directory(node, partition)
             });
-            change.isr.retain(|&node| !is_leaving(node));
+            change.isr.retain(|&node| !transition.removes(node));
+            // A broker that may have lost records does not stay an eligible leader either.
             change.incomplete = transition.unclean;
             if self.is_unclean_election_enabled(&topic.name) {
                 change.election = Election::Unclean;
             }
             records.extend(change.build().map(|record| self.change_record(record)));
         }
+    }
+
+    /// Whether broker `node` may lead after `transition`, whose record is not applied to the image
+    /// yet.
+    fn serves_after(&self, transition: BrokerTransition, node: NodeId) -> bool {
+        let serves =
+            !transition.removes(node) && (transition.added == Some(node) || self.is_active(node));
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        serves || faults::is_planted("fenced-broker-leads")
     }
 }
 

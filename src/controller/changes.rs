@@ -27,6 +27,7 @@ impl Machine {
 
     /// Whether `node` may lead `partition` now: the broker is active and the replica's directory is online.
     pub(crate) fn serves(&self, node: NodeId, partition: &PartitionRegistration) -> bool {
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         (self.is_active(node) || faults::is_planted("fenced-broker-leads"))
             && self.has_online_directory(node, partition)
     }

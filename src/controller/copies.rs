@@ -1,5 +1,8 @@
-//! Maintains the duplicates of Vltava-only settings, stored in a form that Kafka's nodes preserve
-//! ([`vltava_metadata::own_settings`]). Pure.
+//! Maintains the duplicates ("copies") of Vltava-only settings. Pure.
+//!
+//! Kafka's nodes drop the settings of topics and groups that they do not know, but keep all
+//! settings of brokers. To survive in a mixed cluster, each Vltava-only setting is therefore
+//! written a second time, as a setting of all brokers ([`vltava_metadata::own_settings`]).
 
 use std::collections::HashMap;
 
@@ -46,8 +49,8 @@ pub(super) fn with_copies(
     let mut extended = Vec::with_capacity(records.len());
     // The ids of the topics that these records create, which are not in the image yet.
     let mut created = HashMap::new();
-    for record in records {
-        let changes = match &record.0 {
+    for (record, version) in records {
+        let changes = match &record {
             MetadataRecord::Topic(topic) => {
                 created.insert(topic.name.clone(), topic.topic_id);
                 Vec::new()
@@ -58,7 +61,7 @@ pub(super) fn with_copies(
             }
             _ => Vec::new(),
         };
-        extended.push(record);
+        extended.push((record, version));
         extended.extend(change_records(image, changes));
     }
     extended
@@ -97,8 +100,9 @@ fn changes_for_setting(
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
             let Some(id) = id else { return Vec::new() };
-            // If the key was dropped without being named, perhaps by a client that does not know
-            // it, remember it. Only a deletion by name turns encryption off.
+            // Besides the duplicate, a second entry holds the *former* master key. If the setting
+            // was dropped without being named, perhaps by a client that does not know it, that
+            // entry remembers its value. Only a deletion by name turns encryption off.
             let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
             let former = match value {
                 Some(_) => None,
@@ -119,8 +123,9 @@ fn changes_for_setting(
 /// The records that bring the duplicates back in line with the settings, after a controller that does not maintain them
 /// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    // The entries of mirrors, undo and tables are stored with the duplicates of Vltava-only settings, but are none.
-    // Every other entry is removed, unless a setting below still needs it.
+    // Compute the value that each duplicate should have. Start with `None`, which removes it, for
+    // all that exist; the loops below fill in those that are still needed. The entries of mirrors,
+    // undo and tables share this storage but are not duplicates, so they are left alone.
     let mut wanted = image
         .configs
         .copies()
@@ -132,6 +137,7 @@ pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
         .collect_map();
 
     for topic in image.topics.iter() {
+        // A topic that has lost its encryption key keeps the entry that remembers the key.
         let has_key =
             image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY).is_some();
         if !has_key && let Some(former) = own_settings::former_master_key(image, &topic.name) {

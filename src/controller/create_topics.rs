@@ -5,6 +5,9 @@
 //! and replication factor, assignment, brokers, rules, quota. Topic ids are random and unique.
 //!
 //! A topic consists of the records of itself, its settings and its partitions, which are committed as one batch. So no
+//!
+//! `vltava undo` brings back a deleted topic by creating a *restored* topic, whose partitions begin
+//! with the deleted records that the brokers have kept on disk.
 //! reader ever sees a topic without partitions, and a controller that dies in between has created nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +68,8 @@ impl NewPartition {
 }
 
 impl Machine {
-    /// Creates the valid topics; each topic has its own result. A topic may be restored from kept
-    /// records only if there is a `stamp`, which tells who asks and when.
+    /// Creates the valid topics; each topic has its own result. `permits` is the client's quota of
+    /// partition changes. `stamp` tells who asks and when; without it, no topic can be restored.
     pub(crate) fn create_topics(
         &mut self,
         request: &CreateTopicsRequest,
@@ -100,14 +103,15 @@ impl Machine {
                 continue;
             }
 
-            let outcome = self.create_topic(topic, None, permits, stamp, &mut default_configs);
-            let outcome = outcome.and_then(|(result, new_records)| {
-                // A tenant's limit must not keep lost records from being restored.
-                if asks_for_restore(topic) {
-                    return Ok((result, new_records));
-                }
-                Ok((result, tenant_usage.admit(self.image(), &topic.name, new_records)?))
-            });
+            let outcome = self
+                .create_topic(topic, None, permits, stamp, &mut default_configs)
+                .and_then(|(result, new_records)| {
+                    // A tenant's limit must not keep lost records from being restored.
+                    if asks_for_restore(topic) {
+                        return Ok((result, new_records));
+                    }
+                    Ok((result, tenant_usage.admit(self.image(), &topic.name, new_records)?))
+                });
             match outcome {
                 Ok((result, new_records)) => {
                     topics.push(result);
@@ -117,6 +121,7 @@ impl Machine {
             }
         }
 
+        // The topics that were skipped above come last in the response.
         let duplicate = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
         topics.extend(duplicates.iter().map(|name| refused_result(name, &duplicate)));
         topics.extend(metadata_topic_results);
@@ -181,6 +186,7 @@ impl Machine {
         let mut overrides = overrides(topic)?;
         crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
         crate::masks::check_secret(&overrides)?;
+        // For a restored topic, find the deleted records with which it begins.
         let source = match stamp {
             Some(stamp) => self.resolve_restore_source(&topic.name, &mut overrides, stamp)?,
             None => None,
@@ -307,16 +313,13 @@ impl Machine {
     /// The partitions of a new topic whose replicas the client has chosen, in the order of their
     /// numbers.
     fn assigned_partitions(&self, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
-        let invalid = |text: &str| Err(ApiError::new(ErrorCode::InvalidRequest, text));
         if topic.replication_factor != -1 {
-            return invalid(
-                "The list of replicas gives the replication factor, so the request must have -1 for it.",
-            );
+            let text = "The list of replicas gives the replication factor, so the request must have -1 for it.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, text));
         }
         if topic.num_partitions != -1 {
-            return invalid(
-                "The list of replicas gives the number of partitions, so the request must have -1 for it.",
-            );
+            let text = "The list of replicas gives the number of partitions, so the request must have -1 for it.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, text));
         }
 
         let mut partitions: BTreeMap<PartitionId, NewPartition> = BTreeMap::new();
@@ -339,8 +342,9 @@ impl Machine {
         Ok(partitions.into_values().collect())
     }
 
-    /// A partition with the replicas that the client chose. All partitions need the same number of replicas, `factor`
-    /// once it is known.
+    /// A new partition with the `replicas` that the client chose. `factor` is the number of
+    /// replicas of the topic's other partitions, which this one must have too; `None` for the first
+    /// partition.
     pub(crate) fn assigned(
         &self,
         index: PartitionId,

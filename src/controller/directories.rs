@@ -21,22 +21,17 @@ use vltava_protocol::wire::messages::assign_replicas_to_dirs::{
 use vltava_raft::events::VersionedRecord;
 
 impl Machine {
-    /// Records the directories of replicas; each has its own result.
+    /// Handles AssignReplicasToDirs: records the log directory of each replica that a broker
+    /// reports. Each replica has its own result.
     pub(crate) fn assign_replicas_to_dirs(
         &self,
         request: &AssignReplicasToDirsRequest,
     ) -> Decision<AssignReplicasToDirsResponse> {
-        let refuse = |code: ErrorCode| {
-            Decision::reply(AssignReplicasToDirsResponse {
-                error_code: code.code(),
-                ..Default::default()
-            })
-        };
         if !self.image().features.metadata_version().is_directory_assignment_supported() {
-            return refuse(ErrorCode::UnsupportedVersion);
+            return refusal(ErrorCode::UnsupportedVersion);
         }
         if let Err(error) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
-            return refuse(error.code);
+            return refusal(error.code);
         }
 
         let mut records = Vec::new();
@@ -123,9 +118,15 @@ impl Machine {
         });
 
         change.set_directory(broker, directory);
+        // A merely eligible replica whose log is lost stops being eligible, unless the partition
+        // has no leader (see this file's header).
         if directory == DIRECTORY_LOST && partition.is_eligible_beside_leader(broker) {
             change.incomplete = Some(broker);
         }
         Ok(change.build().map(|record| self.change_record(record)))
     }
+}
+
+fn refusal(code: ErrorCode) -> Decision<AssignReplicasToDirsResponse> {
+    Decision::reply(AssignReplicasToDirsResponse { error_code: code.code(), ..Default::default() })
 }

@@ -67,7 +67,8 @@ pub(crate) struct Change<'a> {
     pub(crate) recovery: LeaderRecoveryState,
     /// A replica that loses its eligibility: it has stopped uncleanly, or lost its log.
     pub(crate) incomplete: Option<NodeId>,
-    /// The records of earlier epochs that the leader is about to commit.
+    /// Where the records of earlier epochs end that a new leader is about to commit. Stored in the
+    /// metadata, for the comparison of logs in `best_copy`.
     pub(crate) inherited: Option<Inherited>,
     /// The eligible leader replicas: they left the in-sync set while it was below its minimum (KIP-966).
     elr: Vec<NodeId>,
@@ -135,7 +136,7 @@ impl<'a> Change<'a> {
         let shrinks_isr =
             record.isr.as_ref().is_some_and(|isr| !contains_all(isr, &self.partition.isr));
         if self.rules.epoch_on_shrink && record.leader == NO_LEADER_CHANGE && shrinks_isr {
-            // This raises the leader epoch too.
+            // Old metadata versions need a new leader epoch whenever the in-sync set shrinks.
             record.leader = self.partition.leader;
         }
 
@@ -144,6 +145,7 @@ impl<'a> Change<'a> {
         if self.recovery != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery.code();
         }
+        // Kafka's record has no field for this, so it travels in a tagged field that Kafka ignores.
         if let Some(inherited) = self.inherited
             && Some(inherited) != self.partition.inherited
         {
@@ -254,7 +256,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Returns the new leader, or `NO_LEADER`, and whether it may lack committed records.
+    /// Returns the new leader, or `NO_LEADER`, and `true` if the election is unclean, which means
+    /// that this leader may lack committed records.
     fn find_leader(&self) -> (NodeId, bool) {
         if self.election == Election::Preferred
             && let Some(&preferred) = self.replicas.first()
@@ -275,6 +278,7 @@ impl<'a> Change<'a> {
         // No available replica is known to have all committed records. Compare the logs if
         // possible.
         let is_unclean = matches!(self.election, Election::Unclean | Election::Forced);
+        // A deliberate bug, which the simulator must find: skip the comparison.
         let is_planted = is_unclean && faults::is_planted("disaster-first-replica-leads");
         if let Some(mut candidates) = (self.candidates)()
             && !is_planted

@@ -56,12 +56,10 @@ impl Machine {
     ) -> Decision<UpdateFeaturesResponse> {
         // Dependencies are checked against the final levels, independent of the order of the updates.
         let mut proposed: BTreeMap<&str, i16> = self.image().features.iter().collect_map();
-        proposed.extend(
-            request
-                .feature_updates
-                .iter()
-                .map(|update| (update.feature.as_str(), update.max_version_level)),
-        );
+        for update in &request.feature_updates {
+            proposed.insert(update.feature.as_str(), update.max_version_level);
+        }
+
         let mut records = Vec::new();
         for update in &request.feature_updates {
             match self.update_feature(update, version, &proposed) {
@@ -82,6 +80,8 @@ impl Machine {
         let turns_elr_off = updates
             .iter()
             .any(|update| update.feature == ELR_VERSION && update.max_version_level == 0);
+        // Snapshots leave the eligible replicas out while the feature is off, so first make every
+        // partition independent of them.
         if self.is_elr_enabled() && turns_elr_off {
             records.splice(0..0, self.records_without_elr());
         }
@@ -145,6 +145,7 @@ impl Machine {
                 return invalid("Can't downgrade the version of this feature.");
             }
             KRAFT_VERSION => {
+                // The quorum decides about an upgrade. The actor has asked it before this decision.
                 let refusal = self.settings.kraft_refusal.clone();
                 return refusal.map_or(Ok(None), Err);
             }
@@ -209,13 +210,13 @@ impl Machine {
         direction: UpdateDirection,
     ) -> Result<(), ApiError> {
         let current = self.image().features.metadata_version();
-        let refuse = |text: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
         let Some(wanted) = MetadataVersion::from_level(level) else {
             let min = MetadataVersion::MINIMUM.level();
             let max = MetadataVersion::LATEST.level();
-            return refuse(format!(
+            let text = format!(
                 "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
-            ));
+            );
+            return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
         };
         if wanted >= current || !loses_metadata(current, wanted) {
             return Ok(());
@@ -229,35 +230,28 @@ impl Machine {
                 "Refusing to perform the requested downgrade because it might delete metadata information."
             }
         };
-        refuse(format!(
+        let text = format!(
             "Unsupported metadata.version downgrade from {} to {level}. {why}",
             current.level()
-        ))
+        );
+        Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
     }
 
     /// The records that make `min.insync.replicas` cluster-wide only, as eligible leader replicas need.
     fn elr_safety_records(&self) -> Vec<VersionedRecord> {
         let configs = &self.image().configs;
-        let record = |name: &str, value: Option<String>| {
-            let record = ConfigRecord {
-                resource_type: ResourceType::BROKER.0,
-                resource_name: name.to_owned(),
-                name: MIN_INSYNC_REPLICAS.to_owned(),
-                value,
-                ..Default::default()
-            };
-            (MetadataRecord::Config(record), 0)
-        };
-
         let mut records = Vec::new();
+
+        // The resource with the empty name stands for all brokers.
         if configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS).is_none() {
-            records.push(record("", Some(self.settings.config.min_insync_replicas().to_string())));
+            let value = self.settings.config.min_insync_replicas().to_string();
+            records.push(min_isr_record("", Some(value)));
         }
-        let with_own_value = configs
-            .of_kind(ResourceType::BROKER)
-            .filter(|(name, _)| !name.is_empty())
-            .filter(|(_, settings)| settings.contains_key(MIN_INSYNC_REPLICAS));
-        records.extend(with_own_value.map(|(name, _)| record(name, None)));
+        for (broker, settings) in configs.of_kind(ResourceType::BROKER) {
+            if !broker.is_empty() && settings.contains_key(MIN_INSYNC_REPLICAS) {
+                records.push(min_isr_record(broker, None));
+            }
+        }
         records
     }
 
@@ -309,6 +303,18 @@ fn check_dependencies(
         }
     }
     Ok(())
+}
+
+/// The record that sets `min.insync.replicas` for `broker`, or removes it without a `value`.
+fn min_isr_record(broker: &str, value: Option<String>) -> VersionedRecord {
+    let record = ConfigRecord {
+        resource_type: ResourceType::BROKER.0,
+        resource_name: broker.to_owned(),
+        name: MIN_INSYNC_REPLICAS.to_owned(),
+        value,
+        ..Default::default()
+    };
+    (MetadataRecord::Config(record), 0)
 }
 
 fn level_record(name: &str, feature_level: i16) -> VersionedRecord {

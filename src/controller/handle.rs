@@ -86,6 +86,7 @@ impl ControllerHandle {
             .await
             .unwrap_or(Err(ErrorCode::RequestTimedOut));
 
+        // Tell a caller that has asked to know that its request reached the wrong node.
         if matches!(answer, Err(ErrorCode::NotController))
             && let Some(misdirected) = misdirected
         {

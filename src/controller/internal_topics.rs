@@ -47,6 +47,7 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
         {
             return schemas_topic(config);
         }
+        // Any other topic is created because a client has asked for its metadata.
         _ => {
             let (num_partitions, replication_factor) = config.size_on_demand();
             (num_partitions, replication_factor, Vec::new())

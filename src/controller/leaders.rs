@@ -33,6 +33,7 @@ impl Machine {
     ) -> Decision<ElectLeadersResponse> {
         let election = match request.election_type {
             PREFERRED => Election::Preferred,
+            // An operator's unclean election does not depend on `unclean.leader.election.enable`.
             UNCLEAN => Election::Forced,
             other => {
                 let text = format!("Unknown election type {other}");
@@ -115,6 +116,7 @@ impl Machine {
 
         Err(match election {
             Election::Preferred => ErrorCode::PreferredLeaderNotAvailable.into(),
+            // A replica works, so the election waits for the comparison of the logs (`best_copy`).
             _ if partition.replicas.iter().any(|node| self.serves(*node, partition)) => {
                 ApiError::new(
                     ErrorCode::EligibleLeadersNotAvailable,

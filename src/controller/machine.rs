@@ -151,11 +151,13 @@ impl Machine {
         self.delta.image()
     }
 
-    /// Builds all derived data from the image.
+    /// Builds the lookup tables that are derived from the image, and the brokers' heartbeat states.
     fn index_image(&mut self) {
         self.refresh_config();
         let image = self.image().clone();
         for topic in image.topics.iter() {
+            // Only a name with `.` or `_` has a metrics name, by which it could collide with
+            // another.
             if let Some(metrics_name) = names::metrics_name(&topic.name) {
                 self.topics_by_metrics_name
                     .entry(metrics_name)
@@ -258,6 +260,8 @@ impl Machine {
         let version = context.version;
         let requester = configs::Requester::from_context(context);
         let permits = Permits::new(context.mutations.as_deref(), now);
+
+        // `permits` is the client's quota of created and deleted partitions.
         match request {
             Request::CreateTopics(request) => {
                 let stamp = self.stamp(context, now);
@@ -286,6 +290,8 @@ impl Machine {
                 self.alter_partition_reassignments(request).map(Reply::AlterPartitionReassignments)
             }
             Request::ElectLeaders(request) => self.elect_leaders(request).map(Reply::ElectLeaders),
+
+            // The lifecycle of nodes, and the requests that brokers send in their own name.
             Request::BrokerRegistration(request) => {
                 self.register_broker(request, version, now).map(Reply::BrokerRegistration)
             }
@@ -310,6 +316,8 @@ impl Machine {
             Request::AssignReplicasToDirs(request) => {
                 self.assign_replicas_to_dirs(request).map(Reply::AssignReplicasToDirs)
             }
+
+            // Access control and features.
             Request::CreateAcls(request) => self.create_acls(request).map(Reply::CreateAcls),
             Request::DeleteAcls(request) => self.delete_acls(request).map(Reply::DeleteAcls),
             Request::CreateDelegationToken(request) => self.create_token(request, context, now),
@@ -351,6 +359,7 @@ impl Machine {
             }
             return Some(records);
         }
+        // As in Kafka, an idle controller writes a no-op record, so that the log keeps advancing.
         if self.timers.take_idle(settings, now) {
             return Some(vec![(MetadataRecord::NoOp(NoOpRecord::default()), 0)]);
         }
@@ -432,7 +441,8 @@ impl Machine {
         }
     }
 
-    /// Updates the derived data after a record.
+    /// Updates the lookup tables, the heartbeat states and the configuration after `record`, which
+    /// has just been applied to the image at `offset`.
     fn update_derived_data(&mut self, offset: Offset, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic(topic) => {

@@ -1,5 +1,9 @@
 //! Guards the setting `masked.tags`: every node must be able to apply it, and only a user who may
 //! read a tag's fields may remove the tag.
+//!
+//! A schema can put *tags* on its fields. If a topic lists a tag in `masked.tags`, brokers blank
+//! out those fields for every consumer that lacks Read on the tag. For some tags they give a
+//! *pseudonym* instead: a keyed hash, which is equal for equal values.
 
 use crate::topic_configs::topic_change;
 use vltava_config::Config;
@@ -19,7 +23,8 @@ const PSEUDONYM_TAGS_MAX: usize = 8;
 
 /// Checks the records that change the settings of one resource, and returns them unchanged. A
 /// change that uncovers a tag's fields, or gives them other pseudonyms, needs the permission to
-/// read that tag. `visible_tags`: see [`crate::requests::RequestContext::visible_tags`].
+/// read that tag. `visible_tags` has the ACL resources, `/tags/TAG/TOPIC`, that the caller may
+/// read.
 pub(crate) fn check_change(
     image: &Image,
     config: &Config,
@@ -31,11 +36,11 @@ pub(crate) fn check_change(
     };
     check_details(image, config, &after)?;
 
-    let mut lifted = masks::lifted(&before, &after);
+    let mut uncovered = masks::lifted(&before, &after);
     if masks::changes_pseudonyms(&before, &after) {
-        lifted.extend(listed(&after, PSEUDONYM_TAGS));
+        uncovered.extend(listed(&after, PSEUDONYM_TAGS));
     }
-    let mut needed = lifted.into_iter().map(|tag| tag_resource(tag, topic));
+    let mut needed = uncovered.into_iter().map(|tag| tag_resource(tag, topic));
     if let Some(name) = needed.find(|name| !visible_tags.contains(name)) {
         let why = format!("This change would uncover masked fields, and needs Read on {name}.");
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
@@ -48,7 +53,8 @@ pub(crate) fn check_change(
     Ok(records)
 }
 
-/// Refuses tags that are malformed, or that the cluster could not enforce on this topic.
+/// Checks the `settings` of a topic that is new, or gets another masked tag. Refuses tags that are
+/// malformed, or that the cluster could not enforce on this topic.
 pub(crate) fn check_new(
     image: &Image,
     config: &Config,
@@ -102,20 +108,24 @@ fn is_record_part(item: &str) -> bool {
     }
 }
 
-/// Checks the settings that refine `masked.tags`: the tags with pseudonyms, the tag of the key, and
-/// the list of parts that readers get. They must agree with each other, and all nodes must know
+/// Whether each item in the list setting `inner` is in the list setting `outer` too.
+fn is_subset(settings: &ConfigMap, inner: &str, outer: &str) -> bool {
+    listed(settings, inner).iter().all(|tag| listed(settings, outer).contains(tag))
+}
+
+/// Checks the settings that refine `masked.tags`: [`PSEUDONYM_TAGS`], the tags whose fields get
+/// pseudonyms; [`KEY_TAG`], the tag of keys without a schema; and [`EXCEPT`], the only parts of a
+/// record that restricted readers get. They must agree with each other, and all nodes must know
 /// them.
 fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result<(), ApiError> {
-    let is_subset = |inner, outer| {
-        listed(settings, inner).iter().all(|tag| listed(settings, outer).contains(tag))
-    };
-    let why = if !is_subset(PSEUDONYM_TAGS, MASKED_TAGS) {
+    let why = if !is_subset(settings, PSEUDONYM_TAGS, MASKED_TAGS) {
         format!("Each of {PSEUDONYM_TAGS} must be in {MASKED_TAGS} too.")
-    } else if !is_subset(KEY_TAG, PSEUDONYM_TAGS) || listed(settings, KEY_TAG).len() > 1 {
+    } else if !is_subset(settings, KEY_TAG, PSEUDONYM_TAGS) || listed(settings, KEY_TAG).len() > 1 {
         format!("{KEY_TAG} must be one of {PSEUDONYM_TAGS}.")
     } else if listed(settings, PSEUDONYM_TAGS).len() > PSEUDONYM_TAGS_MAX {
         format!("{PSEUDONYM_TAGS} may have {PSEUDONYM_TAGS_MAX} tags.")
     } else if !masks::has_details(settings) {
+        // The topic uses none of these settings, so it needs nothing more of the nodes.
         return Ok(());
     } else if tags_in(settings).next().is_none() {
         format!(

@@ -1,5 +1,9 @@
 //! Creates, alters and deletes the links of cluster mirrors, and stores what their syncs report:
 //! the origins of copied items, and the fingerprints of secrets. Pure.
+//!
+//! A cluster mirror copies topics from another cluster, the *source*. Its *link* is the named set
+//! of settings by which it reaches the source. Its *sync* is the task that also copies settings,
+//! ACLs and the like.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +19,7 @@ use vltava_protocol::mirrors::ACTION;
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::state::{Mirror, Phase};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use vltava_raft::events::VersionedRecord;
 
 const LINKS_MAX: usize = 100;
 /// The longest entry about a copy: its fingerprint, and the ids of two clusters.
@@ -58,11 +63,13 @@ pub(super) fn decide_link(
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }
 
+    // Releases up to 0.3.0 would misunderstand some settings, such as a prefix for topic names.
     if after.is_of_platforms()
         && let Some(node) = support::LINKS.node_without(image, config)
     {
         return Err(policy_violation(format!("These settings need a later release on {node}.")));
     }
+    // Creating the same link again succeeds, so that a client can repeat its request.
     if action == "create" && before.as_ref().is_some_and(|before| *before != after) {
         let text = format!("The cluster mirror '{name}' exists already.");
         return Err(ApiError::new(ErrorCode::DuplicateResource, text));
@@ -73,23 +80,34 @@ pub(super) fn decide_link(
         )));
     }
 
-    let before = before.unwrap_or_default().settings;
-    let keys: BTreeSet<&String> = before.keys().chain(after.settings.keys()).collect();
+    Ok(link_records(image, &before.unwrap_or_default(), &after, name, action == "delete"))
+}
+
+/// The records that change the settings of the link `name` from `before` to `after`.
+fn link_records(
+    image: &Image,
+    before: &Link,
+    after: &Link,
+    name: &str,
+    is_deleted: bool,
+) -> Vec<VersionedRecord> {
+    let keys: BTreeSet<&String> = before.settings.keys().chain(after.settings.keys()).collect();
     let mut records = Vec::new();
     for key in keys {
-        if before.get(key) != after.settings.get(key) {
-            records
-                .push(entry_record(mirrors::link_key(name, key), after.settings.get(key).cloned()));
+        let value = after.settings.get(key);
+        if before.settings.get(key) != value {
+            records.push(entry_record(mirrors::link_key(name, key), value.cloned()));
         }
     }
-    if action == "delete" {
-        // The origins of the link's copies are deleted with it.
+
+    if is_deleted {
+        // Also delete the entries that tell which items the link's sync has copied, and from where.
         let prefix = mirrors::copies_key(name);
         for (key, _) in mirrors::under(image, prefix.clone()) {
             records.push(entry_record(format!("{prefix}{key}"), None));
         }
     }
-    Ok(records)
+    records
 }
 
 /// Validates the settings of a new or altered link. `given` are the keys in the request.

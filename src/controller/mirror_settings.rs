@@ -1,4 +1,5 @@
-//! Refuses TLS and SASL settings that a mirror link would store and never read.
+//! Refuses TLS and SASL settings that a mirror link would store and never read. A link holds the
+//! client settings with which this cluster connects to another one, to copy its topics.
 
 use vltava_config::SecurityProtocol;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, PROTOCOL};
@@ -55,7 +56,8 @@ const SASL_SETTINGS: [&str; 29] = [
     "oauthbearer.token.endpoint.url",
 ];
 
-/// Rejects changed TLS and SASL settings that have no effect. Values unchanged from `before` may stay.
+/// Rejects TLS and SASL settings of `link` that are unknown, or that its security protocol does not
+/// use. `before` is the link before the change, if it exists: values that it had already may stay.
 pub(super) fn check_effect(link: &Link, before: Option<&Link>) -> Result<(), String> {
     let protocol =
         SecurityProtocol::from_name(&link.protocol()).unwrap_or(SecurityProtocol::Plaintext);

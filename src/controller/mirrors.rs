@@ -1,5 +1,10 @@
 //! Decides about cluster mirrors: the phases of their topics and the reports of brokers. Pure.
 //!
+//! A cluster mirror (KIP-1279) copies topics from another cluster, the *source*, over a *link*. A
+//! mirrored topic takes no writes of clients until it is stopped. A graceful stop first *drains*:
+//! it copies up to the source's end. Then it *seals*: each partition aborts the transactions that
+//! are still open. A *switch* is a planned move of the clients between the clusters (`switches`).
+//!
 //! ```text
 //!  start ─▶ mirroring ◀─▶ paused          stop: ─▶ draining ─▶ sealing ─▶ stopped ─▶ start
 //!                ▲                                    │           ▲
@@ -19,7 +24,7 @@ use std::sync::Arc;
 use crate::configs;
 use crate::machine::Machine;
 use crate::mirror_links::{decide_link, store_copy_origins, store_fingerprint};
-use crate::requests::{Decision, code_and_message};
+use crate::requests::{Decision, code_and_message, take_records};
 use crate::tenants::TenantUsage;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
@@ -33,7 +38,7 @@ use vltava_protocol::extensions::setting;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
 use vltava_protocol::mirrors::switch::FENCE;
 use vltava_protocol::mirrors::{ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_of_mirrors};
-use vltava_protocol::types::{LeaderEpoch, PartitionId, TopicId};
+use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::wire::messages::incremental_alter_configs::{
@@ -196,6 +201,7 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
 
     let mut after = before.clone();
     let mut records = Vec::new();
+    // A switch that is bringing the clients to this cluster needs the mirror to keep running.
     let switch = switches::arriving(image, &before.link);
     match (action, before.phase) {
         ("pause" | "stop", Mirroring) if switch.is_some() => {
@@ -206,20 +212,26 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         ("pause", Mirroring | Paused) => after.phase = Paused,
         ("resume", Mirroring | Paused | Draining) => {
             after.phase = Mirroring;
+            // An interrupted drain has left stop positions, which no longer apply.
             records =
                 change_partition_states(image, topic, |stored| Stored { stop: None, ..stored });
         }
         ("stop", Mirroring | Paused | Draining) => after.phase = Draining,
+        // A failover: stop without waiting for the source, which may be unreachable.
         ("stop-now", Mirroring | Paused | Draining) => {
             after.phase = Sealing;
-            // A topic with another name does not take the place of its source.
+            // If asked for, the source topic is fenced against writes later. That makes no sense
+            // for a topic with another name, which does not take the place of its source.
             let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
             after.handover = fences.then_some(Handover::FenceDue);
             if let Some((peer, switch)) = switch {
                 records.push(crate::switches::abandon_switch(peer, switch));
             }
         }
+        // A repeated stop changes nothing.
         ("stop" | "stop-now", Sealing | Stopped) => {}
+        // Lets failed partitions try again. With `truncate` they may remove records that the source
+        // lacks.
         ("recover", Mirroring | Paused | Draining) => {
             let truncate = is_on(entry_of(resource, TRUNCATE));
             after.may_cut |= truncate;
@@ -276,6 +288,7 @@ fn decide_partition(
     }
 
     let stored = Stored::decode(entry_of(resource, "state").unwrap_or_default());
+    // A partition has a stop position only while the topic stops, and is sealed only in `Sealing`.
     let fits_phase = match &stored.stop {
         Some(stop) => phase == Phase::Sealing || (phase == Phase::Draining && !stop.is_sealed),
         None => phase != Phase::Stopped,
@@ -286,13 +299,26 @@ fn decide_partition(
 
     let raised = raise_epoch(image, id, partition, current, parse_entry(resource, "epoch.min")?)?;
     let mut records = vec![partition_state_record(id, partition, &stored), raised];
-    // If the end offset has changed, the stop is not graceful. After an unclean election or a power failure, the leader
-    // may lack records that the source has confirmed. If it has more, a producer is still writing to the source.
-    let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
-    if mirror.is_in_order && end(&stored) != end(&mirrors::stored(image, id, partition)) {
+    // `is_in_order` marks a graceful stop, for which the source has confirmed the end offsets. If
+    // this partition's end changes afterwards, the stop is not graceful. After an unclean election
+    // or a power failure, the leader may lack confirmed records. If it has more, a producer is
+    // still writing to the source.
+    if mirror.is_in_order
+        && stop_offset(&stored) != stop_offset(&mirrors::stored(image, id, partition))
+    {
         records.push(mirror_record(id, &Mirror { is_in_order: false, ..mirror }));
     }
     Ok(records)
+}
+
+/// The offset at which the partition's mirrored records end, once it has stopped taking more.
+fn stop_offset(stored: &Stored) -> Option<Offset> {
+    stored.stop.as_ref().map(|stop| stop.at.offset)
+}
+
+/// Whether there are at most `max` resources, and all have the type `kind`.
+fn are_all(resources: &[AlterConfigsResource], kind: i8, max: usize) -> bool {
+    resources.len() <= max && resources.iter().all(|resource| resource.resource_type == kind)
 }
 
 impl Machine {
@@ -324,12 +350,8 @@ impl Machine {
         // All resources are decided on the same state, so none may depend on another. Only reports,
         // and changes of different topics, may therefore share a request.
         let resources = &request.resources;
-        let are_all = |kind: i8, max: usize| {
-            resources.len() <= max
-                && resources.iter().all(|resource| resource.resource_type == kind)
-        };
-        let are_reports = are_all(REPORT, REPORTS_MAX);
-        let are_topics = are_all(TOPIC, TOPICS_MAX);
+        let are_reports = are_all(resources, REPORT, REPORTS_MAX);
+        let are_topics = are_all(resources, TOPIC, TOPICS_MAX);
 
         let mut records = Vec::new();
         let mut responses = Vec::new();
@@ -338,9 +360,13 @@ impl Machine {
         for resource in resources {
             let may_share_request =
                 resources.len() == 1 || are_reports || (are_topics && records.len() < RECORDS_MAX);
-            // Two new topics whose names differ only in `.` and `_` would collide.
-            let is_first = seen.insert(resource.resource_name.replace('.', "_"))
-                && entry_of(resource, "new.id").is_none_or(|id| seen.insert(format!("id {id}")));
+            // Each name, and each id for a new topic, may appear once. Names that differ only in
+            // `.` and `_` count as the same, because such topics would collide.
+            let mut is_first = seen.insert(resource.resource_name.replace('.', "_"));
+            if is_first && let Some(id) = entry_of(resource, "new.id") {
+                is_first = seen.insert(format!("id {id}"));
+            }
+
             let decided = if !may_share_request || !is_first {
                 Err(invalid(SEND_ALONE))
             } else if entry_of(resource, ACTION) == Some("start") {
@@ -352,7 +378,7 @@ impl Machine {
             };
 
             let (error_code, error_message) =
-                code_and_message(&decided.map(|new| records.extend(new)));
+                code_and_message(&take_records(decided, &mut records));
             responses.push(AlterConfigsResourceResponse {
                 error_code,
                 error_message,
@@ -401,6 +427,7 @@ impl Machine {
         let plan = entry_of(resource, "plan")
             .and_then(Mirror::decode)
             .ok_or_else(|| invalid("Only a broker can start a mirror."))?;
+        // With `may_cut`, an existing topic may remove the records that its source does not have.
         let may_cut = is_on(entry_of(resource, TRUNCATE));
         let mirror =
             Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, handover: None, ..plan };
@@ -462,6 +489,8 @@ impl Machine {
             _ => {}
         }
 
+        // The generation counts the starts of the topic's mirrors, so a current plan has a higher
+        // one.
         let is_outdated = existing.is_some_and(|existing| existing.generation >= mirror.generation);
         if is_outdated || planned_for != Some(topic.id) {
             return Err(changed_meanwhile(name));
@@ -501,7 +530,9 @@ impl Machine {
         Ok(records)
     }
 
-    /// The records for the settings that an existing topic must have before the source's records arrive.
+    /// The records for the settings that an existing topic must have before the source's records
+    /// arrive. The broker has put them into `resource`, the request that starts the mirror. They
+    /// pass the same checks as a client's change of settings.
     fn planned_settings(&self, resource: &AlterConfigsResource) -> Decided {
         let resource = AlterConfigsResource {
             resource_type: ResourceType::TOPIC.0,
@@ -549,7 +580,9 @@ impl Machine {
         };
 
         // Use the id that the plan asks for, because some clients fail when a topic changes its id.
-        // But never reuse an id: a broker that was away may still have an old log with it.
+        // But never reuse an id of a present, deleted or formerly mirrored topic: a broker that was
+        // away may still have an old log with it. All nodes must support this. Otherwise the id is
+        // random.
         let image = self.image();
         let id = parse_entry::<TopicId>(resource, "new.id").ok().filter(|id| {
             ![TopicId::ZERO, TopicId::ONE].contains(id)
@@ -630,6 +663,7 @@ impl Machine {
             }
             ("seal", Phase::Draining, Some(stops)) => {
                 // The stored end offsets must be those that the source confirmed, not those of a later stop request.
+                // The request has only their sum, as a checksum.
                 let sum = stops.iter().fold(0, |sum: i64, stop| sum.wrapping_add(stop.at.offset));
                 if sum != parse_entry::<i64>(resource, "ends")? {
                     return Err(invalid(
@@ -640,6 +674,8 @@ impl Machine {
                 Ok(vec![mirror_record(topic.id, &sealing)])
             }
             ("finish", Phase::Sealing, Some(stops)) if stops.iter().all(|stop| stop.is_sealed) => {
+                // If clients were sent to the source, this cluster serves them again after its last
+                // mirror.
                 let mut records =
                     Vec::from_iter(crate::switches::end_redirection(image, &mirror.link));
                 records.push(mirror_record(topic.id, &Mirror { phase: Phase::Stopped, ..mirror }));

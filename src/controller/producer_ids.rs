@@ -48,21 +48,15 @@ impl Machine {
     ) -> Decision<AllocateProducerIdsResponse> {
         let broker_id = request.broker_id;
         let broker_epoch = request.broker_epoch;
-        let refuse = |code: ErrorCode| {
-            Decision::reply(AllocateProducerIdsResponse {
-                error_code: code.code(),
-                ..Default::default()
-            })
-        };
         if let Err(error) = self.check_broker_epoch(broker_id, broker_epoch) {
-            return refuse(error.code);
+            return refusal(error.code);
         }
 
         // If the response is lost or the broker dies, the block is not allocated again.
         let start = self.image().next_producer_id;
         let Some(next_producer_id) = start.checked_add(i64::from(BLOCK_SIZE)) else {
             tracing::error!(start, "no producer ids are left to allocate");
-            return refuse(ErrorCode::UnknownServerError);
+            return refusal(ErrorCode::UnknownServerError);
         };
         let record =
             ProducerIdsRecord { broker_id, broker_epoch, next_producer_id, ..Default::default() };
@@ -73,4 +67,8 @@ impl Machine {
         };
         Decision::non_atomic(vec![(MetadataRecord::ProducerIds(record), 0)], response)
     }
+}
+
+fn refusal(code: ErrorCode) -> Decision<AllocateProducerIdsResponse> {
+    Decision::reply(AllocateProducerIdsResponse { error_code: code.code(), ..Default::default() })
 }

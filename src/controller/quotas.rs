@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::requests::{Decision, code_and_message};
+use crate::requests::{Decision, code_and_message, take_records};
 use vltava_metadata::Image;
 use vltava_metadata::quotas::QuotaEntity;
 use vltava_protocol::collect::CollectMap;
@@ -36,8 +36,7 @@ pub(crate) fn alter(
         } else {
             changes(entry, &entity).and_then(|ops| quota_records(image, &entity, &ops))
         };
-        let result = verdict.map(|new| records.extend(new));
-        results.insert(entity, result);
+        results.insert(entity, take_records(verdict, &mut records));
     }
 
     if request.validate_only {

@@ -12,7 +12,7 @@ use std::collections::HashSet;
 
 use crate::elections::{Change, Election, without};
 use crate::machine::Machine;
-use crate::requests::Decision;
+use crate::requests::{Decision, take_records};
 use crate::topic_rules::check_reassignment;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -47,7 +47,7 @@ impl Machine {
                     Some(existing) => self.reassign(existing, wanted, may_change_factor),
                     None => Err(unknown_partition()),
                 };
-                let outcome = outcome.map(|record| records.extend(record));
+                let outcome = take_records(outcome, &mut records);
                 partitions.push(partition_result(wanted.partition_index, outcome));
             }
             let name = topic.name.clone();

@@ -4,6 +4,7 @@
 //! incarnation. `brokers` handles the rest of the lifecycle.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use crate::brokers::BrokerTransition;
 use crate::machine::Machine;
@@ -91,8 +92,9 @@ impl Machine {
                 record.broker_epoch = same.epoch;
             }
             None => {
-                // A broker that stopped cleanly stored its epoch on its disk, and registers with it (KIP-966). Then
-                // everything that it had acknowledged was synced. No request can contain the epoch −2.
+                // A broker that stopped cleanly stored its epoch on its disk, and registers with it
+                // (KIP-966, since version 3). Then everything that it had acknowledged was synced.
+                // For an unknown broker use −2, which matches no request.
                 let known_epoch = existing.map_or(-2, |(_, epoch)| epoch);
                 // If a log directory is missing, its records are lost, so the shutdown does not count as clean.
                 let has_all_directories = self.broker(id).is_none_or(|broker| {
@@ -154,11 +156,12 @@ impl Machine {
             self.check_directories(request)?;
         }
         self.check_features(&request.features)?;
+
+        // Vltava's own abilities, such as masking fields, are listed among the features.
         let features = broker_features(request);
-        self.check_abilities(
-            &features.iter().map(|feature| &*feature.name).collect::<Vec<_>>(),
-            true,
-        )
+        let names: Vec<_> = features.iter().map(|feature| &*feature.name).collect();
+        let is_broker = true;
+        self.check_abilities(&names, is_broker)
     }
 
     /// Checks that the broker names its log directories, and that their ids are valid and unique in
@@ -192,19 +195,12 @@ impl Machine {
 
     /// A broker must support the cluster's level of every feature.
     fn check_features(&self, features: &[Feature]) -> Result<(), ApiError> {
-        let unsupported = |name: &str, level: i16, min: i16, max: i16| {
-            let text = format!(
-                "The cluster runs with {name}={level}, and this broker supports only {min} to {max}."
-            );
-            ApiError::new(ErrorCode::UnsupportedVersion, text)
-        };
-
         for feature in features {
             let level = self.image().features.level(&feature.name);
             if !(feature.min_supported_version..=feature.max_supported_version).contains(&level) {
                 let min = feature.min_supported_version;
                 let max = feature.max_supported_version;
-                return Err(unsupported(&feature.name, level, min, max));
+                return Err(unsupported_level(&feature.name, level, min..=max));
             }
         }
 
@@ -215,7 +211,7 @@ impl Machine {
         // A feature that the broker does not name is supported at level 0 only.
         for (name, level) in self.image().features.iter() {
             if level != 0 && !features.iter().any(|feature| feature.name == name) {
-                return Err(unsupported(name, level, 0, 0));
+                return Err(unsupported_level(name, level, 0..=0));
             }
         }
         Ok(())
@@ -246,7 +242,7 @@ impl Machine {
     }
 
     /// Stores a controller's registration, unless the controller lacks an ability that the cluster
-    /// uses.
+    /// uses: a feature of Vltava that Kafka or an earlier release does not have.
     pub(crate) fn register_controller(
         &self,
         request: &ControllerRegistrationRequest,
@@ -263,8 +259,12 @@ impl Machine {
         // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
         let mut names: Vec<_> =
             request.features.iter().map(|feature| feature.name.as_str()).collect();
-        names.extend(identity::is_marked(&request.unknown_tags).then_some(NODE));
-        if let Err(error) = self.check_abilities(&names, false) {
+        if identity::is_marked(&request.unknown_tags) {
+            // The tag shows that the controller runs Vltava, which counts as the feature `NODE`.
+            names.push(NODE);
+        }
+        let is_broker = false;
+        if let Err(error) = self.check_abilities(&names, is_broker) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {
                 error_code: error.code.code(),
@@ -315,6 +315,15 @@ impl Machine {
         let records = vec![(MetadataRecord::UnregisterController(record), 0)];
         Decision::atomic(records, UnregisterControllerResponse::default())
     }
+}
+
+/// The error for a broker that supports only the levels `supported` of the feature `name`.
+fn unsupported_level(name: &str, level: i16, supported: RangeInclusive<i16>) -> ApiError {
+    let (min, max) = supported.into_inner();
+    let text = format!(
+        "The cluster runs with {name}={level}, and this broker supports only {min} to {max}."
+    );
+    ApiError::new(ErrorCode::UnsupportedVersion, text)
 }
 
 fn controller_endpoint(listener: &controller_registration::Listener) -> ControllerEndpoint {

@@ -229,6 +229,15 @@ pub(crate) fn standard_message(code: ErrorCode) -> Option<String> {
     code.is_error().then(|| code.message().to_owned())
 }
 
+/// Moves the records of an item that was accepted to `records`, and returns the item's outcome.
+pub(crate) fn take_records(
+    decided: Result<impl IntoIterator<Item = VersionedRecord>, ApiError>,
+    records: &mut Vec<VersionedRecord>,
+) -> Result<(), ApiError> {
+    records.extend(decided?);
+    Ok(())
+}
+
 /// The error code and message of a result, as responses carry them.
 pub(crate) fn code_and_message(result: &Result<(), ApiError>) -> (i16, Option<String>) {
     match result {

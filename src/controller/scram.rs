@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::requests::{Decision, code_and_message};
+use crate::requests::{Decision, code_and_message, take_records};
 use vltava_metadata::Image;
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -52,8 +52,8 @@ pub(crate) fn alter(
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(users.len());
     for (user, verdict) in users {
-        let (error_code, error_message) =
-            code_and_message(&verdict.map(|record| records.push(record)));
+        let outcome = take_records(verdict.map(|record| [record]), &mut records);
+        let (error_code, error_message) = code_and_message(&outcome);
         results.push(AlterUserScramCredentialsResult {
             user: user.to_owned(),
             error_code,

@@ -1,4 +1,7 @@
 //! Applies the table of abilities ([`vltava_metadata::support`]) to registrations and to new settings.
+//!
+//! An *ability* is a feature of Vltava, such as masking fields, that a node may lack because it
+//! runs Kafka or an earlier release. A node lists its abilities as features in its registration.
 
 use crate::machine::Machine;
 use vltava_metadata::Image;
@@ -22,6 +25,7 @@ impl Machine {
             let Ability { rule, lacked_by, harm, remedy, .. } = ability;
             let refuses =
                 *rule == Rule::RefusesNodes || (is_broker && *rule == Rule::RefusesBrokers);
+            // `ability.user` names something that needs the ability, such as "topic 'orders'".
             if refuses
                 && !features.iter().any(|name| ability.is_proved_by(name))
                 && let Some(user) = ability.user(self.image(), &self.settings.config)
@@ -72,8 +76,8 @@ pub(crate) fn check_new(image: &Image, settings: &ConfigMap) -> Result<(), ApiEr
     Ok(())
 }
 
-/// Like [`check_new`], for the records that change the settings of one resource. Returns them
-/// unchanged.
+/// Refuses the changes of one resource's settings if they need an ability that some broker lacks.
+/// Otherwise returns the `records` unchanged.
 pub(crate) fn check_change(
     image: &Image,
     records: Vec<VersionedRecord>,

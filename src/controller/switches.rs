@@ -2,6 +2,10 @@
 //! cluster to another (`protocol::mirrors::switch`). Also decides about the *fences* that keep a
 //! topic from taking writes meanwhile. Pure.
 //!
+//! The destination goes through the stages `Awaiting`, `Opening` and `Serving`, and the source
+//! through `Leaving` and `Left`. A switch that is taken back ends in `Cancelled` and `Staying`.
+//! A *failover* is the unplanned case: the destination stops its mirrors without the source.
+//!
 //! Each change of a topic names its switch, and counts only in the stage for which it was meant.
 
 use crate::machine::Machine;
@@ -130,6 +134,7 @@ fn open_for_writes(
     let mirror = mirrors::mirror_of(image, topic.id)
         .filter(|mirror| mirror.link == switch.link)
         .ok_or_else(wrong_stage)?;
+    // The mirror is stopping or has stopped already, as after a repeated request.
     if matches!(mirror.phase, Phase::Sealing | Phase::Stopped) {
         return Ok(Vec::new());
     }
@@ -146,6 +151,8 @@ fn open_for_writes(
 
     let mut records = Vec::new();
     for ((index, partition), offset) in topic.partitions.iter().zip(ends) {
+        // The mirrored records end at `offset`, and batches from the current leader epoch on are
+        // this cluster's own. No transaction is aborted, because the producers continue here.
         let stop = Some(Stop {
             at: Point { offset, epoch: partition.leader_epoch - 1 },
             own_epoch: partition.leader_epoch,
@@ -207,6 +214,8 @@ impl Machine {
                 self.check_nodes()?;
                 let link =
                     mirrors::link(image, &next.link).ok_or_else(|| link_not_found(&next.link))?;
+                // Clients cannot move over a link that renames topics, nor over an "offer": the
+                // source's end of a link, which only opens connections.
                 if link.prefix().is_some() || link.is_offer() {
                     return Err(policy_violation(format!(
                         "No client can move over the cluster mirror '{}'.",
@@ -265,7 +274,9 @@ impl Machine {
         records
     }
 
-    /// Fences a topic against writes, or with the action `open` lets a mirrored topic take writes.
+    /// Fences a topic against writes, because its clients move to the other cluster. With the
+    /// action `open` it does the opposite, for the destination: it lets a mirrored topic take
+    /// writes.
     pub(super) fn decide_writes(&self, resource: &AlterConfigsResource, action: &str) -> Decided {
         let image = self.image();
         let name = resource.resource_name.as_str();
@@ -276,11 +287,13 @@ impl Machine {
         }
 
         let fence = switches::fence_of(image, topic.id);
+        // A repeated request changes nothing.
         if fence.as_ref() == Some(&id) {
             return Ok(Vec::new());
         }
         if id.serial > 0 {
-            // The fence belongs to a switch, which must be in the stage that fences topics.
+            // A serial number above 0 names a switch, which must be in the stage that fences
+            // topics.
             switches::in_stage(image, &id, &[Stage::Leaving]).ok_or_else(wrong_stage)?;
             if fence.is_some() || mirrors::is_mirrored(image, name) {
                 return Err(policy_violation(format!(

@@ -1,4 +1,8 @@
 //! Decides about Iceberg tables: the commits of the cluster's own catalog, and the settings of their topics. Pure.
+//!
+//! With `iceberg.mode`, brokers copy a topic's records into an Iceberg table in an object store.
+//! The table's *entry* in the metadata points to its current metadata file. A commit *swaps* that
+//! entry, as a compare-and-set.
 
 use crate::requests::{Decision, code_and_message};
 use crate::topic_configs::topic_change;
@@ -50,7 +54,8 @@ fn swap_record(
     let present = tables::entry(image, name);
     let key = format!("{TABLE}{name}");
 
-    // An operator may drop a table whose entry only has further fields.
+    // An entry that a later release has written must not be changed. The one exception: it may be
+    // removed, which drops the table, if this release can read it apart from some unknown fields.
     if is_unreadable(image, &key) && (present.is_none() || after.is_some()) {
         return Err(
             "A later release has written the table's entry, so this one does not change it.",
@@ -85,8 +90,9 @@ fn needs_table(image: &Image, topic_id: TopicId) -> bool {
 }
 
 /// Checks the records that change the settings of one resource, and returns them unchanged. A table
-/// exposes the topic's records, so the caller must be allowed to read the topic, and each tag that
-/// it unmasks. `visible`: see [`crate::requests::RequestContext::visible_tags`].
+/// exposes the topic's records, so the caller must be allowed to read the topic, and each tag of
+/// masked fields that the table is to show in clear. `visible` has the names of the topics and the
+/// tag resources that the caller may read.
 pub(crate) fn check_change(
     image: &Image,
     config: &Config,

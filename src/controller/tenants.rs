@@ -1,4 +1,5 @@
-//! Holds tenants to their limits of partitions. Pure.
+//! Holds tenants to their limits of partitions. A *tenant* is a prefix of topic names, for which an
+//! operator has set limits. Pure.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +34,7 @@ impl TenantUsage {
             .filter(|(record, _)| matches!(record, MetadataRecord::Partition(_)))
             .count() as u64;
 
+        // Prefixes can be nested, so a topic may belong to several tenants. All must have room.
         let mut after = Vec::new();
         for Tenant { prefix, partitions_max, .. } in &self.limits {
             let Some(limit) = *partitions_max else { continue };

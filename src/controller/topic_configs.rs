@@ -47,7 +47,8 @@ pub(crate) fn topic_change<'a>(
 }
 
 impl Machine {
-    /// The records of a new topic's settings, or the error in them.
+    /// Validates the settings `overrides` that a request gives a new topic, and returns their
+    /// records.
     pub(crate) fn topic_config_records(
         &self,
         topic: &str,
@@ -58,7 +59,9 @@ impl Machine {
             crate::masks::check_new(self.image(), &self.config, topic, overrides)?;
             crate::support::check_new(self.image(), overrides)?;
         }
-        // Brokers read internal topics themselves, and must not depend on the object store for that.
+        // A diskless topic keeps its records in an object store instead of on the brokers' disks.
+        // Brokers read internal topics themselves, and must not depend on the object store for
+        // that.
         let is_internal = topic.starts_with("__") || topic == self.config.schema_registry_topic();
         if is_internal && overrides.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text)) {
             let why = "An internal topic cannot have diskless.enable=true.";

@@ -1,4 +1,5 @@
-//! Enforces the rules `topic.rule.*`. Each function takes the state and one change, and checks the
+//! Enforces the rules `topic.rule.*`, with which an operator limits the partitions, replicas and
+//! settings that topics may have. Each function takes the state and one change, and checks the
 //! topic that would result. Brokers call them too while the active controller runs Kafka.
 //!
 //! A new topic must meet every rule. A change must not break a rule that the topic has met, so a topic that is older
@@ -117,8 +118,9 @@ fn apply_changes<'a>(
     settings
 }
 
-/// Checks `changes` of the settings of one resource, where a value of `None` deletes the setting.
-/// `may_sync_mirror`: see [`crate::requests::RequestContext::may_sync_mirror`].
+/// Checks that `changes` of the settings of one resource make no topic break a rule. A value of
+/// `None` deletes the setting. `may_sync_mirror` says that the caller may give a mirrored topic the
+/// settings of its source in another cluster, even against a rule.
 pub(crate) fn check_settings(
     image: &Image,
     config: &Config,
@@ -138,10 +140,10 @@ pub(crate) fn check_settings(
 
     // A mirror must follow its source: with a shorter retention, for example, it would lose records.
     // So the mirrored settings count as if the topic had always had them.
-    let is_mirrored = may_sync_mirror && mirrors::is_mirrored(image, name);
+    let follows_source = may_sync_mirror && mirrors::is_mirrored(image, name);
     let followed = changes
         .iter()
-        .filter(|(key, _)| is_mirrored && keys::is_marked(TOPIC, key, Mark::Mirrored));
+        .filter(|(key, _)| follows_source && keys::is_marked(TOPIC, key, Mark::Mirrored));
     let former = apply_changes(stored_settings(image, kind, name), followed);
     let settings = &apply_changes(former.clone(), changes);
     let broken = views(topic, &former)
@@ -192,27 +194,20 @@ fn check_brokers(
             );
             return Err(ApiError::new(ErrorCode::InvalidRequest, why));
         }
-        topic_rules::validate(setting, text, !name.is_empty())
+        let is_for_one_broker = !name.is_empty();
+        topic_rules::validate(setting, text, is_for_one_broker)
             .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
     }
 
+    // Existing topics are affected only if there are rules, and an inherited default changes.
     if !changes.iter().any(|(key, _)| is_inherited(key)) || TopicRules::of(config).is_none() {
         return Ok(());
     }
-    let rules_with = |settings: Settings| {
-        let overlay = match name {
-            "" => Overlay { default: settings, broker: Settings::new() },
-            _ => Overlay {
-                default: stored_settings(image, ResourceType::BROKER, ""),
-                broker: settings,
-            },
-        };
-        TopicRules::of(&config.with_overlay(overlay))
-    };
+
     let current = stored_settings(image, ResourceType::BROKER, name);
-    let (Some(former), Some(rules)) =
-        (rules_with(current.clone()), rules_with(apply_changes(current, changes)))
-    else {
+    let former = rules_with(image, config, name, current.clone());
+    let rules = rules_with(image, config, name, apply_changes(current, changes));
+    let (Some(former), Some(rules)) = (former, rules) else {
         return Ok(());
     };
     if rules.inherits_like(&former) {
@@ -235,4 +230,21 @@ fn check_brokers(
         refuse_if_broken(&topic.name, broken)?;
     }
     Ok(())
+}
+
+/// The rules, and the defaults that topics inherit, if the broker `name` had the dynamic
+/// `settings`. An empty name means all brokers.
+fn rules_with(
+    image: &Image,
+    config: &Config,
+    name: &str,
+    settings: Settings,
+) -> Option<TopicRules> {
+    let overlay = match name {
+        "" => Overlay { default: settings, broker: Settings::new() },
+        _ => {
+            Overlay { default: stored_settings(image, ResourceType::BROKER, ""), broker: settings }
+        }
+    };
+    TopicRules::of(&config.with_overlay(overlay))
 }

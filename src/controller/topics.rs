@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::create_topics::{NewPartition, PARTITIONS_PER_REQUEST_MAX, all_fenced};
 use crate::machine::Machine;
-use crate::requests::{Decision, code_and_message, standard_message};
+use crate::requests::{Decision, code_and_message, standard_message, take_records};
 use crate::tenants::TenantUsage;
 use crate::topic_rules::check_partition_count;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -75,18 +75,20 @@ impl Machine {
         }
 
         // Charge the mutation quota in topic id order. A topic is deleted or refused as a whole.
-        to_delete.retain(|&id, name| {
+        let mut within_quota = Vec::with_capacity(to_delete.len());
+        for (id, name) in to_delete {
             let partitions = self.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
-            let Err(error) = permits.charge(partitions) else { return true };
-            responses.push(DeletableTopicResult {
-                error_message: error.message,
-                ..deletion_result(Some(name.clone()), id, error.code)
-            });
-            false
-        });
+            match permits.charge(partitions) {
+                Ok(()) => within_quota.push((id, name)),
+                Err(error) => responses.push(DeletableTopicResult {
+                    error_message: error.message,
+                    ..deletion_result(Some(name), id, error.code)
+                }),
+            }
+        }
 
-        let mut records = Vec::with_capacity(to_delete.len());
-        for (topic_id, name) in to_delete {
+        let mut records = Vec::with_capacity(within_quota.len());
+        for (topic_id, name) in within_quota {
             let record = RemoveTopicRecord { topic_id, ..Default::default() };
             records.push((MetadataRecord::RemoveTopic(record), 0));
             responses.push(deletion_result(Some(name), topic_id, ErrorCode::None));
@@ -108,6 +110,7 @@ impl Machine {
             return Decision::reply(CreatePartitionsResponse { results, ..Default::default() });
         }
 
+        // A topic that is named twice gets one error, and no partitions.
         let mut seen = BTreeSet::new();
         let duplicates: BTreeSet<&str> = request
             .topics
@@ -123,11 +126,11 @@ impl Machine {
         let mut tenant_usage = TenantUsage::new(self.image());
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
-            let result = self
+            let decided = self
                 .check_growth(topic)
                 .and_then(|()| self.grow(topic, permits))
-                .and_then(|new| tenant_usage.admit(self.image(), &topic.name, new))
-                .map(|new| records.extend(new));
+                .and_then(|new| tenant_usage.admit(self.image(), &topic.name, new));
+            let result = take_records(decided, &mut records);
             results.push(growth_result(&topic.name, &result));
         }
 

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 
 use self::target::{Changes, Target, invalid_request};
 use crate::masks;
-use crate::requests::{Decision, RequestContext, code_and_message};
+use crate::requests::{Decision, RequestContext, code_and_message, take_records};
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -158,7 +158,9 @@ fn decide_each<C>(
     for &(kind, name, _) in &resources {
         *occurrences.entry((kind, name)).or_default() += 1;
     }
-    // The settings of topics and brokers together decide whether a topic meets the rules.
+    // Topics inherit settings from brokers, so changes of several such resources could together
+    // break a rule for topics (`topic.rule.*`), though each is checked alone. `decide_resource`
+    // prevents that.
     let related_kinds = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
     let has_related =
         resources.iter().filter(|(kind, ..)| related_kinds.contains(kind)).count() > 1;
@@ -182,8 +184,7 @@ fn decide_each<C>(
         } else {
             Err(invalid_request("Each resource must appear at most once."))
         };
-        let (error_code, error_message) =
-            code_and_message(&decided.map(|new_records| records.extend(new_records)));
+        let (error_code, error_message) = code_and_message(&take_records(decided, &mut records));
         results.push(ResourceResult {
             error_code,
             error_message,
@@ -192,7 +193,9 @@ fn decide_each<C>(
         });
     }
 
-    // This check concerns the request as a whole, so it fails every resource that had succeeded.
+    // One request must not both tighten a retention and shorten the time in which that can be
+    // undone. This check concerns the request as a whole, so it fails every resource that had
+    // succeeded.
     if let Err(error) = crate::undo::check_window(image, config.undo_window_ms(), &records) {
         let (code, message) = code_and_message(&Err(error));
         for result in results.iter_mut().filter(|result| result.error_code == 0) {

@@ -163,6 +163,7 @@ impl<'a> Target<'a> {
     /// whatever the other settings are.
     fn settings_after(&self, changes: &Changes) -> Result<Settings, ApiError> {
         let mut after = self.current.clone();
+        // Stored settings that no longer exist must not make the validation fail.
         after.retain(|key, _| self.is_known(key));
         for (key, value) in changes {
             if self.kind == ResourceType::BROKER {
@@ -240,6 +241,7 @@ impl<'a> Target<'a> {
             && matches!(self.kind, ResourceType::TOPIC | ResourceType::BROKER)
         {
             // Clear the eligible leader replicas: they were determined under the old `min.insync.replicas`.
+            // An empty name stands for all topics.
             let topic = if self.kind == ResourceType::TOPIC { self.name } else { "" };
             let clear = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
             records.push((MetadataRecord::ClearElr(clear), 0));
@@ -365,6 +367,8 @@ impl<'a> Target<'a> {
                 names::validate(self.name)?;
                 dynamic::validate_topic_change(self.config, &self.current, after)
             }
+            // A broker's settings were checked by the broker, and in `settings_after`. An empty
+            // name means all brokers.
             ResourceType::BROKER if self.name.is_empty() => Ok(()),
             ResourceType::BROKER => match self.name.parse::<NodeId>() {
                 Ok(id) if id >= 0 => Ok(()),

@@ -1,4 +1,6 @@
-//! Describes the records that users ask for. Each text lacks its subject, which is the user. Pure.
+//! Describes the changes that users ask for, as events for the cluster's history, a log for
+//! operators of who changed what. Each text lacks its subject ("deleted the topic"): the caller
+//! adds the user. Pure.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +9,13 @@ use vltava_metadata::Image;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::events::{Event, Kind};
 use vltava_protocol::text::counted;
-use vltava_protocol::types::TopicId;
+use vltava_protocol::types::{NodeId, TopicId};
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionRecord};
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::in_words;
 
-/// The events of `records`, which are not in `image` yet.
+/// The events of `records`, which are not applied to `image` yet. New partitions are summed up in
+/// one event for each topic.
 pub(super) fn describe_records(image: &Image, records: &[VersionedRecord]) -> Vec<Event> {
     let mut new_partitions = BTreeMap::<TopicId, Vec<&PartitionRecord>>::new();
     for (record, _) in records {
@@ -55,13 +58,6 @@ pub(super) fn describe_records(image: &Image, records: &[VersionedRecord]) -> Ve
 /// The event of one record; `None` for a record that the history does not show.
 fn describe_record(image: &Image, record: &MetadataRecord) -> Option<Event> {
     use MetadataRecord as Record;
-    let password = |verb: &str, mechanism: i8, user: &str| {
-        let bits = if mechanism == 1 { 256 } else { 512 };
-        Kind::Access.event(format!("{verb} the SCRAM-SHA-{bits} password of the user {user}"))
-    };
-    let unregistered =
-        |role, id| Kind::Cluster.event(format!("unregistered {role} {id}")).of_node(id);
-
     Some(match record {
         Record::RemoveTopic(record) => {
             Kind::Topic.event("deleted the topic").of_topic(image.topics.name(record.topic_id)?)
@@ -75,12 +71,12 @@ fn describe_record(image: &Image, record: &MetadataRecord) -> Option<Event> {
             .event(format!("removed the ACL {}", in_words(image.acls.by_id().get(&record.id)?))),
         Record::UserScramCredential(record) => {
             let exists = image.scram.get(record.mechanism, &record.name).is_some();
-            password(if exists { "changed" } else { "set" }, record.mechanism, &record.name)
+            password_event(if exists { "changed" } else { "set" }, record.mechanism, &record.name)
         }
         Record::RemoveUserScramCredential(record) => {
-            password("removed", record.mechanism, &record.name)
+            password_event("removed", record.mechanism, &record.name)
         }
-        // A token's id is its user name, and its secret follows from that.
+        // The text leaves out the token's id, because the token's secret is derived from it.
         Record::DelegationToken(record) => {
             let verb = if image.delegation_tokens.contains_key(&record.token_id) {
                 "moved the end of"
@@ -96,13 +92,24 @@ fn describe_record(image: &Image, record: &MetadataRecord) -> Option<Event> {
         Record::FeatureLevel(record) => {
             let levels = [image.features.level(&record.name), record.feature_level]
                 .map(|level| Some(level.to_string()));
-            Event {
-                kind: Kind::Cluster,
-                ..settings::describe_change(&record.name, "", levels, false)?
-            }
+            let is_secret = false;
+            let event = settings::describe_change(&record.name, "", levels, is_secret)?;
+            Event { kind: Kind::Cluster, ..event }
         }
-        Record::UnregisterBroker(record) => unregistered("broker", record.broker_id),
-        Record::UnregisterController(record) => unregistered("controller", record.controller_id),
+        Record::UnregisterBroker(record) => unregistration_event("broker", record.broker_id),
+        Record::UnregisterController(record) => {
+            unregistration_event("controller", record.controller_id)
+        }
         _ => return None,
     })
+}
+
+/// `mechanism` is Kafka's code: 1 for SCRAM-SHA-256, and 2 for SCRAM-SHA-512.
+fn password_event(verb: &str, mechanism: i8, user: &str) -> Event {
+    let bits = if mechanism == 1 { 256 } else { 512 };
+    Kind::Access.event(format!("{verb} the SCRAM-SHA-{bits} password of the user {user}"))
+}
+
+fn unregistration_event(role: &str, id: NodeId) -> Event {
+    Kind::Cluster.event(format!("unregistered {role} {id}")).of_node(id)
 }

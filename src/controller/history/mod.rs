@@ -1,4 +1,5 @@
-//! Describes a decision for the cluster's history, before its records are applied. Pure.
+//! Describes a decision for the cluster's history, before its records are applied. The history is a
+//! log for operators, which tells in plain sentences what happened and why. Pure.
 //!
 //! This file finds the cause of a decision, and describes the changes of nodes. `changes` describes
 //! what users ask for, `settings` describes settings without their secrets, and `partitions` sums
@@ -52,7 +53,8 @@ impl Cause {
 }
 
 impl Machine {
-    /// The events of the records for a request, or for a timer.
+    /// The history events for the `records` of one decision. `asked` is the request that led to the
+    /// decision, or `None` if a timer did.
     pub(crate) fn events(
         &self,
         asked: Option<(&ControllerRequest, &RequestContext)>,
@@ -62,6 +64,8 @@ impl Machine {
             return Vec::new();
         }
 
+        // If a broker was fenced, unfenced or the like, that explains the changes of partitions
+        // better than the request does.
         let broker_cause = records.iter().find_map(|(record, _)| match record {
             MetadataRecord::BrokerRegistrationChange(change) => {
                 self.cause_from_broker_change(change, asked.map(|(request, _)| request))
@@ -81,8 +85,8 @@ impl Machine {
         events
     }
 
-    /// The cause that a change of a broker's registration shows, if any. `request` is `None` for a
-    /// timer.
+    /// What happened to a broker, and why, as far as the `change` of its registration shows it.
+    /// `request` is the request that led to the change, or `None` for a timer.
     fn cause_from_broker_change(
         &self,
         change: &BrokerRegistrationChangeRecord,
@@ -95,7 +99,8 @@ impl Machine {
         let id = change.broker_id;
         // `fenced` is positive to fence the broker, and negative to unfence it.
         let (what, why) = match change.fenced {
-            // The event for the beginning of its shutdown has already told this.
+            // The broker is fenced at the end of a controlled shutdown, whose beginning has an
+            // event already.
             1.. if wants_shut_down && self.broker(id)?.in_controlled_shutdown => return None,
             1.. if wants_shut_down => ("began a controlled shutdown", None),
             1.. if request.is_some() => ("was fenced", Some("it asked for that")),
@@ -120,6 +125,8 @@ fn cause_from_request(request: &ControllerRequest, context: &RequestContext) -> 
         ControllerRequest::BrokerHeartbeat(request) if request.want_shut_down => {
             (request.broker_id, "stopped")
         }
+        // Any other heartbeat changes partitions by reporting its logs, so that a partition without
+        // a leader can elect the replica with the best log. The words follow "because".
         ControllerRequest::BrokerHeartbeat(_) => {
             return Cause::Other("it had the best copy, and none was known to be complete".into());
         }

@@ -42,7 +42,8 @@ struct EffectSummary {
 }
 
 impl Machine {
-    /// One event for each effect that the partition changes in `records` have.
+    /// One history event for each [`Effect`] that the partition changes in `records` have. Each
+    /// event lists all the partitions with that effect.
     pub(super) fn partition_events(
         &self,
         records: &[VersionedRecord],
@@ -50,7 +51,8 @@ impl Machine {
     ) -> Vec<Event> {
         let mut sums = BTreeMap::<Effect, EffectSummary>::new();
         if let Cause::Broker(id, ..) = cause {
-            // The broker's own event, also if it has no partitions.
+            // What happened to the broker is told in the event of its leaving the in-sync sets. So
+            // that event must exist even if the broker has no partitions.
             sums.entry(Effect::Left(*id)).or_default();
         }
 
@@ -70,8 +72,9 @@ impl Machine {
     }
 }
 
-/// Calls `note` for each effect of `change` on the partition `before`, with the brokers from which
-/// and to which something moves.
+/// Calls `note(effect, from, to)` for each effect of `change` on the partition `before`. `from` and
+/// `to` are the brokers that lose and gain the leadership or replicas, and are empty for other
+/// effects. `isr_min` is `min.insync.replicas`.
 fn find_effects(
     before: &PartitionRegistration,
     change: &PartitionChangeRecord,
@@ -111,6 +114,7 @@ fn find_effects(
     for id in replicas {
         match (before.isr.contains(id), isr.contains(id)) {
             (true, false) => note(Effect::Left(*id), &[], &[]),
+            // A new leader that joins the set is told of by its election.
             (false, true) if *id != leader => note(Effect::Joined(*id), &[], &[]),
             _ => {}
         }
@@ -137,12 +141,14 @@ fn format_brokers(ids: &BTreeSet<NodeId>) -> String {
 }
 
 impl EffectSummary {
-    /// Words the event: as a user's action if a user has asked for the effect, and otherwise as a
-    /// fact with its reason.
+    /// Words the event for `effect`: as a user's action ("moved the leadership…") if a user has
+    /// asked for it, and otherwise as a statement with its reason ("the leadership went…,
+    /// because…").
     fn into_event(self, effect: Effect, cause: &Cause) -> Event {
         let [from, to] = [&self.from, &self.to].map(format_brokers);
         let why = cause.words();
-        let mut event = Event { brokers: &self.from | &self.to, ..self.event };
+        let brokers = self.from.union(&self.to).copied().collect();
+        let mut event = Event { brokers, ..self.event };
         if let Effect::Left(id) | Effect::Joined(id) = effect {
             event.brokers.insert(id);
         }

@@ -1,5 +1,5 @@
-//! Describes changes of settings, quotas and mirrors, with their old and new values. It shows no value that
-//! DescribeConfigs hides. Pure.
+//! Describes changes of settings, quotas and mirrors for the cluster's history, a log for
+//! operators, with their old and new values. It shows no value that DescribeConfigs hides. Pure.
 
 use vltava_config::describe::is_secret_of_broker;
 use vltava_metadata::configs::ResourceType;
@@ -14,10 +14,14 @@ use vltava_protocol::mirrors::switch::Switch;
 use vltava_protocol::undo::{self, Act};
 use vltava_protocol::wire::stored::metadata::{ClientQuotaRecord, ConfigRecord};
 
+/// For the parameter `is_secret` of [`describe_change`].
+const NOT_SECRET: bool = false;
+
 /// The event of a changed setting; `None` if the history does not show the change.
 pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Event> {
     let ConfigRecord { resource_name: owner, name, .. } = record;
     let kind = ResourceType(record.resource_type);
+    // Vltava stores its own state under reserved names among the settings of all brokers.
     if kind == ResourceType::BROKER && own_settings::is_reserved(name) {
         return describe_own_entry(
             image,
@@ -27,13 +31,16 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
     }
 
     let values = [image.configs.value(kind, owner, name).map(str::to_owned), record.value.clone()];
+    // The name of a broker resource is a node id, or empty for all brokers.
     Some(match (kind, owner.parse()) {
-        // Each reassignment sets such lists for its topics, and has an event of its own.
+        // Each reassignment sets the throttled replicas of its topics, and has an event of its own.
+        // The journal is the working state of the healer, the service that repairs the placement of
+        // replicas.
         _ if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") => {
             return None;
         }
-        (ResourceType::TOPIC, _) => describe_change(name, "", values, false)?.of_topic(owner),
-        (ResourceType::GROUP, _) => describe_change(name, "", values, false)?.of_group(owner),
+        (ResourceType::TOPIC, _) => describe_change(name, "", values, NOT_SECRET)?.of_topic(owner),
+        (ResourceType::GROUP, _) => describe_change(name, "", values, NOT_SECRET)?.of_group(owner),
         (ResourceType::BROKER, Ok(id)) => {
             describe_change(name, &format!(" of node {id}"), values, is_secret_of_broker(name))?
                 .of_node(id)
@@ -41,20 +48,27 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
         (ResourceType::BROKER, _) => {
             describe_change(name, " of all brokers", values, is_secret_of_broker(name))?
         }
-        _ => {
-            describe_change(name, &format!(" of the metrics subscription {owner}"), values, false)?
-        }
+        _ => describe_change(
+            name,
+            &format!(" of the metrics subscription {owner}"),
+            values,
+            NOT_SECRET,
+        )?,
     })
 }
 
-/// The event of a change of one of Vltava's own entries in the metadata, with its old and new
-/// value. Most entries have none: they repeat a setting, or note the progress of some work.
+/// The event of a change of one of Vltava's own entries in the metadata. `values` are the old and
+/// the new value. Most entries have no event: they repeat a setting, or note the progress of some
+/// work.
 fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Option<Event> {
+    // The entry of an Iceberg table is removed.
     if let Some(table) = name.strip_prefix(TABLE)
         && let [Some(_), None] = &values
     {
         return Some(Kind::Cluster.event(format!("dropped the table {table}")));
     }
+    // `vltava undo` has a new entry. Only a restored topic gets an event: the other entries store
+    // deletions, which have events of their own.
     if name.starts_with(UNDO)
         && let [None, Some(act)] = &values
     {
@@ -64,11 +78,13 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
         );
     }
 
+    // The remaining events are those of cluster mirrors, which copy topics from another cluster.
     match name.strip_prefix(MIRROR)?.split_once(':')? {
         ("link", rest) => {
             let (link, key) = rest.split_once(':')?;
             describe_change(key, &format!(" of the link {link}"), values, link::is_secret(key))
         }
+        // A planned move of the clients to or from the cluster `peer` has reached another stage.
         ("switch", peer) => {
             let switch: Switch = decode(values[1].as_ref()?).ok()?;
             Some(Kind::Cluster.event(format!(
@@ -76,6 +92,7 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
                 switch.stage.words()
             )))
         }
+        // A fenced topic takes no writes, because its clients belong in the other cluster.
         ("fence", id) => {
             let text =
                 if values[1].is_some() { "fenced the topic" } else { "ended the topic's fence" };
@@ -83,7 +100,7 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
         }
         ("topic", id) => {
             let phases = values.map(|state| Some(Phase::of(&state?)?.name().to_owned()));
-            let event = describe_change("the state of the mirror", "", phases, false)?;
+            let event = describe_change("the state of the mirror", "", phases, NOT_SECRET)?;
             Some(event.of_topic(image.topics.name(id.parse().ok()?)?))
         }
         _ => None,
@@ -105,7 +122,7 @@ pub(super) fn describe_quota(image: &Image, record: &ClientQuotaRecord) -> Optio
         &record.key,
         &format!(" of {}", Vec::from_iter(parts).join(" with ")),
         values,
-        false,
+        NOT_SECRET,
     )
 }
 
@@ -120,16 +137,9 @@ pub(super) fn describe_change(
     if values[0] == values[1] {
         return None;
     }
-    // A URL may carry a password or a token.
-    let hide = |value: String| {
-        if is_secret || (value.contains("://") && value.contains(['@', '?'])) {
-            HIDDEN.to_owned()
-        } else {
-            value
-        }
-    };
-    let [old, new] = values.map(|value| value.map(hide));
+    let [old, new] = values.map(|value| value.map(|text| hide_if_secret(text, is_secret)));
 
+    // An empty value is shown as two quotes.
     let quoted = [&old, &new]
         .map(|value| value.as_deref().map(|text| if text.is_empty() { "\"\"" } else { text }));
     let text = match quoted {
@@ -141,4 +151,14 @@ pub(super) fn describe_change(
         change: Some(Change { name: name.to_owned(), old, new }),
         ..Kind::Setting.event(text)
     })
+}
+
+/// Replaces a secret `value` by a placeholder. So it does with a URL that may carry a password or a
+/// token.
+fn hide_if_secret(value: String, is_secret: bool) -> String {
+    if is_secret || (value.contains("://") && value.contains(['@', '?'])) {
+        HIDDEN.to_owned()
+    } else {
+        value
+    }
 }

@@ -89,7 +89,8 @@ impl Machine {
         }
     }
 
-    /// Logs the destructive acts among the records of a decision, and returns the records that store them.
+    /// Logs the destructive changes among the `records` of a decision, and returns the records that
+    /// store them as acts, so that they can be undone.
     pub(crate) fn record_acts(
         &self,
         request: &ControllerRequest,
@@ -102,6 +103,7 @@ impl Machine {
             return Vec::new();
         }
 
+        // `vltava undo` marks its own requests with the act that they take back.
         let undoes = match request {
             ControllerRequest::IncrementalAlterConfigs(request) => undoes(&request.unknown_tags),
             _ => None,
@@ -112,8 +114,10 @@ impl Machine {
             log_change(&stamp.who, change);
         }
 
-        // Without an undo window, acts are only logged. But a purge must know of a deleted diskless
-        // topic in any case: shared objects do not name their topics.
+        // The undo window is how long an act can be undone. Without one, acts are only logged. But
+        // the deletion of a diskless topic is always stored: its records lie in objects shared with
+        // other topics, which do not name their topics, so a later purge could not find them
+        // otherwise.
         changes.retain(|change| {
             window_ms > 0
                 || matches!(change, Change::Topic(topic) if topic.obstacle == Some(Obstacle::Diskless))
@@ -124,6 +128,8 @@ impl Machine {
 
         let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
         for (number, change) in changes.into_iter().enumerate() {
+            // A deleted topic is stored under its id. Other acts get a key from the offset of this
+            // decision and their position in it.
             let numbered = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
             let (key, account) = match &change {
                 Change::Topic(topic) => {
@@ -144,8 +150,9 @@ impl Machine {
             return Vec::new();
         }
 
-        // A topic that gave way to a restored one must still return under its new name, so its acts
-        // count as within the window.
+        // A *displaced* topic was deleted to free its name for a restored topic, and has yet to
+        // return under another name. Its acts are needed for that, so they count as within the
+        // window.
         let displaced = undo::displaced(self.image());
         let effective_time = |act: Act| match act.change {
             Change::Topic(Topic { id, .. })
@@ -184,26 +191,27 @@ pub(crate) fn check_window(
     window_ms: Millis,
     records: &[VersionedRecord],
 ) -> Result<(), ApiError> {
-    let shortens_window = |(record, _): &VersionedRecord| match record {
-        MetadataRecord::Config(config) if config.name == WINDOW => {
-            let before = image.configs.value(
-                ResourceType(config.resource_type),
-                &config.resource_name,
-                WINDOW,
-            );
-            let after = config.value.as_deref();
-            before != after
-                && after.and_then(|text| text.trim().parse().ok()).unwrap_or(0) < window_ms
-        }
-        _ => false,
-    };
-    if records.iter().any(shortens_window) && !destructive_changes(image, records).is_empty() {
+    let is_shortened = records.iter().any(|(record, _)| shortens_window(image, window_ms, record));
+    if is_shortened && !destructive_changes(image, records).is_empty() {
         let text = format!(
             "This request shortens {WINDOW}, and changes a setting that deletes records. Send two requests."
         );
         return Err(ApiError::new(ErrorCode::InvalidRequest, text));
     }
     Ok(())
+}
+
+/// Whether `record` changes the undo window to less than `window_ms`. Removing it counts as 0.
+fn shortens_window(image: &Image, window_ms: Millis, record: &MetadataRecord) -> bool {
+    let MetadataRecord::Config(config) = record else { return false };
+    if config.name != WINDOW {
+        return false;
+    }
+
+    let before =
+        image.configs.value(ResourceType(config.resource_type), &config.resource_name, WINDOW);
+    let after = config.value.as_deref();
+    before != after && after.and_then(|text| text.trim().parse().ok()).unwrap_or(0) < window_ms
 }
 
 /// The destructive changes that `records` make to `image`: one for each deleted topic, one for each
@@ -237,6 +245,7 @@ fn destructive_changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change
             }
             MetadataRecord::Config(config) => {
                 let Some(before) = tightened(image, config) else { continue };
+                // Collect the old and the new value of each tightened setting, by resource.
                 let values =
                     limits.entry((config.resource_type, &config.resource_name)).or_default();
                 values.insert(config.name.clone(), (before, config.value.clone()));
@@ -268,19 +277,23 @@ fn tightened(image: &Image, config: &ConfigRecord) -> Option<Option<String>> {
 
     let before = image.configs.value(kind, resource, &config.name);
     let after = config.value.as_deref();
-    // A negative limit means unlimited.
-    let limit = |text: &str| u64::try_from(text.trim().parse().unwrap_or(0i64)).unwrap_or(u64::MAX);
 
     let is_harmless = match key {
         "retention.ms" | "retention.bytes" => {
-            after.map_or(0, limit) >= before.map_or(u64::MAX, limit)
+            after.map_or(0, parse_limit) >= before.map_or(u64::MAX, parse_limit)
         }
+        // Harmless if it adds no policy.
         "cleanup.policy" => before.zip(after).is_some_and(|(before, after)| {
             after.split(',').all(|policy| before.contains(policy.trim()))
         }),
         _ => true,
     };
     (!is_harmless && before != after).then(|| before.map(str::to_owned))
+}
+
+/// Parses a retention limit. A negative one means unlimited.
+fn parse_limit(text: &str) -> u64 {
+    u64::try_from(text.trim().parse().unwrap_or(0i64)).unwrap_or(u64::MAX)
 }
 
 /// Logs a destructive change, with the principal `who` that has asked for it.
@@ -310,6 +323,7 @@ fn log_change(who: &str, change: &Change) {
                 tracing::info!(who, acl = vocabulary::in_words(acl), "removing an ACL");
             }
         }
+        // Restoring a topic destroys nothing.
         Change::Restored(..) => {}
     }
 }

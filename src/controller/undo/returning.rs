@@ -1,6 +1,8 @@
-//! Checks the restoring of a topic by `vltava undo`. Its records must not become readable for
-//! anybody who could not read them before. And a *namesake*, an existing topic with the name of the
-//! restored one, must lose no records when it gives way.
+//! Checks the restoring of a topic by `vltava undo`, which creates a new topic from the deleted
+//! records that brokers have kept on disk. These records must not become readable for anybody who
+//! could not read them before. And a *namesake*, an existing topic with the name of the restored
+//! one, must lose no records when it *gives way*: it is deleted, and then restored under another
+//! name.
 
 use super::RequestStamp;
 use crate::machine::Machine;
@@ -56,6 +58,7 @@ impl Machine {
     ) -> Result<Option<Source>, ApiError> {
         let Some(text) = settings.get(UNDO_SOURCE) else { return Ok(None) };
         let mut source = match decode::<Source>(text) {
+            // The partitions' leader epoch must leave room for later elections.
             Ok(source)
                 if (1..i32::MAX / 2).contains(&source.epoch) && text.len() <= Source::BYTES_MAX =>
             {
@@ -77,8 +80,9 @@ impl Machine {
             .filter(|former| former.name == source.topic)
             .ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
 
-        // Refuse to restore the same records twice by accident. A sender whose broker lags may even
-        // take the restored topic for a namesake.
+        // Refuse to restore the same records twice by accident. The sender says how often it has
+        // seen them restored. If its broker lags, it may even take the restored topic for a
+        // namesake.
         let is_same = |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
         let present = image.topics.id(name).and_then(|id| undo::source(image, id));
         let is_own_namesake =
@@ -94,11 +98,14 @@ impl Machine {
             return Err(refuse(why));
         }
 
+        // The controller finds the namesake itself. `namesake_as` is the name under which it is to
+        // return.
         source.namesake = None;
         if let Some((namesake, new_name)) = self.topic(name).zip(source.namesake_as.as_deref()) {
             self.check_giving_way(namesake, new_name)?;
             source.namesake = Some(namesake.id);
         }
+        // The sender may ask to be stopped by warnings, to show them to the operator first.
         if source.asks_warnings
             && let Some(deletion) = deletion
         {
@@ -111,6 +118,8 @@ impl Machine {
         *settings = former.settings;
         // Under another name the records would get a second table.
         settings.retain(|key, _| key != tables::MODE || name == former.name);
+        // Records from the start of a topic are old, so retention or compaction would delete them
+        // again.
         if source.since.is_some() {
             settings.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
@@ -152,8 +161,9 @@ impl Machine {
         ))
     }
 
-    /// Warns of what has changed since the `deletion` of the topic `former`, and matters if it is
-    /// restored as `new`: its ACLs, the tags of its schemas, and the groups' offsets.
+    /// Returns warnings about what has changed since the `deletion` of the topic `former`, and
+    /// matters if it is restored under the name `new`: its ACLs, the tags of its schemas, and the
+    /// groups' offsets.
     fn warnings(
         &self,
         deletion: &Act,
@@ -163,10 +173,13 @@ impl Machine {
     ) -> Vec<String> {
         let image = self.image();
         let old = former.name.as_str();
+        // The account is what the controller noted at the deletion. It is missing if it was too
+        // long.
         let account = deletion.account.as_ref();
         let mut former_acls =
             account.map_or_else(|| topic_acls(image, old), |account| account.acls.clone());
 
+        // ACLs that were removed with the topic, or since, protected it too.
         for (_, act) in undo::acts(image, "acls") {
             if let Change::Acls(removed) = act.change
                 && act.time >= deletion.time.saturating_sub(TOGETHER_MS)
@@ -178,11 +191,15 @@ impl Machine {
         let mut lines = Vec::from_iter(self.new_reader(&former_acls, new).map(|reader| {
             format!("{reader} could not read {old} before its deletion, and can read {new}: restore its ACLs first")
         }));
+        // After the undo window the schemas may be gone, whose tags say which fields are to be
+        // masked.
         let is_late = stamp.time.saturating_sub(deletion.time) > self.config.undo_window_ms();
         if is_late && masks::tags_in(&former.settings).next().is_some() {
             lines.push(format!("the window has ended, so the tags of {old} may have left the registry: check its schemas"));
         }
 
+        // The groups' offsets for the topic are kept on the disks that coordinated them at the
+        // deletion.
         for (broker, dir, numbers) in account.iter().flat_map(|account| &account.coordinators) {
             let moved = numbers
                 .iter()
