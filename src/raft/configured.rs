@@ -33,6 +33,7 @@ pub(super) fn check_voter_change(
     state: ElectionState,
     history: &History,
 ) -> Result<bool, Error> {
+    // From `kraft.version` 1 on the voters are in the log, and the setting does not count.
     if history.kraft_version() > 0 {
         return Ok(true);
     }

@@ -101,6 +101,8 @@ impl MetadataCopy {
             loader = Loader::new(image);
         }
 
+        // The lineage tells which leader wrote which offsets. `promised` is the committed offset
+        // that the node has noted beside its log.
         let Ledger { mut lineage, promised, .. } = Ledger::read(files, dir, latest)?;
         let segments = segments(files, dir)?;
         let intact = IntactBatches::read(files, &segments, latest.offset)?;
@@ -110,6 +112,7 @@ impl MetadataCopy {
                 history.add(offset, record);
             }
             replay(&mut loader, &batch)?;
+            // This only moves the loader's image to this batch. The image is read after the loop.
             loader.take(provenance(&batch));
             end = SnapshotId::of(provenance(&batch));
         }
@@ -129,6 +132,8 @@ impl MetadataCopy {
             return Ok(None);
         }
 
+        // A copy is unused if a recovery has written its last records, and no node has begun a
+        // segment at its end since.
         lineage.push(Span::for_snapshot(end));
         let is_recovery = lineage.spans.last().is_some_and(|span| span.is_recovery);
         let is_unused = is_recovery && last_base < Some(end.offset);

@@ -338,6 +338,8 @@ impl Quorum {
             _ => (-1, None),
         };
         self.0.epoch_start.store(epoch_start, Ordering::Release);
+
+        // The node hears a leader if it leads itself, or if its leader answers.
         let is_heard = machine.role().known_leader().is_some_and(|leader| leader.is_live);
         self.0.hears_leader.store(leading.is_some() || is_heard, Ordering::Release);
         self.0.is_joining.store(machine.is_joining(), Ordering::Release);
@@ -346,6 +348,7 @@ impl Quorum {
         let role = machine.role().name();
         if self.role() != role {
             self.0.role.store(Arc::new(role));
+            // The metrics time an election from the first candidacy until there is a leader.
             match machine.role() {
                 Role::Prospective(_) | Role::Candidate(_) => self.metrics().stands(now),
                 Role::Leader(_) | Role::Follower(_) => self.metrics().elected(now),
@@ -469,14 +472,17 @@ impl Quorum {
         let position = query.position.offset;
         let is_voter = query.replica.is_some_and(|replica| self.voters().contains(replica));
 
+        // Find the high watermark that would be news to the fetcher: it must exceed `committed`.
         // Records that the fetcher already has may have been committed since its last fetch. If it
-        // does not send its high watermark, assume the one in this response.
+        // does not send its high watermark, assume the one in this response. A new leader reports
+        // none until it has passed the start of its epoch.
         let epoch_start = self.0.epoch_start.load(Ordering::Acquire);
         let known_high_watermark = query.high_watermark.min(answer.high_watermark);
         let committed = position.min(known_high_watermark).max(epoch_start);
 
         let progress = wait_for_progress(&view, committed, is_voter.then_some(position));
         let has_timed_out = tokio::time::timeout(time_limit, progress).await.is_err();
+        // If nothing has happened, the empty answer stands. Otherwise read again.
         if has_timed_out && leader_before == self.leader_and_epoch() {
             return LogAnswer { high_watermark: self.reported_high_watermark(), ..answer };
         }
@@ -552,9 +558,10 @@ async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome
     }
 }
 
-/// Waits until the high watermark passes `committed`, the log's end passes `end` if that is given, or the partition is
-/// changed in another way.
+/// Waits until the high watermark passes `committed`, or the log's end passes `end` if that is
+/// given, or the log wakes its waiters for another reason, such as a new leader.
 async fn wait_for_progress(view: &Arc<PartitionView>, committed: Offset, end: Option<Offset>) {
+    // Each guard keeps the task registered with the log's waiters until it is dropped.
     let mut guards = Vec::new();
     let has_moved =
         || view.high_watermark() > committed || end.is_some_and(|end| view.log_end_offset() > end);
@@ -564,13 +571,11 @@ async fn wait_for_progress(view: &Arc<PartitionView>, committed: Offset, end: Op
             return Poll::Ready(());
         }
 
-        let mut park = |watch, beyond| {
-            let wake = Wake::Task(context.waker().clone());
-            guards.push(view.waiters().park(watch, beyond, wake));
-        };
-        park(Watch::HighWatermark, committed);
+        let wake = Wake::Task(context.waker().clone());
+        guards.push(view.waiters().park(Watch::HighWatermark, committed, wake));
         if let Some(end) = end {
-            park(Watch::LogEnd, end);
+            let wake = Wake::Task(context.waker().clone());
+            guards.push(view.waiters().park(Watch::LogEnd, end, wake));
         }
 
         // The log may have moved between the first check and the parking.

@@ -90,6 +90,8 @@ pub(super) fn repair(
     let intact = IntactBatches::read(files, &segments, covered)?;
     let lost = intact.lost();
     let segment = dir.join(names::file(damage.segment, names::LOG));
+    // No other node could give a sole voter its lost records back, so leave the files to the
+    // operator.
     if let Some(lost) = lost
         && is_sole_voter(read_history(files, dir, latest, &intact)?)
     {
@@ -223,8 +225,9 @@ impl IntactBatches {
         let mut expected = Expected::at(covered);
         for (base, path) in segments {
             let mut previous_end = *base;
-            // A damaged base offset matches neither neighbour. So a batch that does not continue the previous one is
-            // held until the next one confirms it.
+            // The checksum does not cover the base offset. A damaged one matches neither neighbour.
+            // So a batch that does not continue the previous one is put aside, and counts only if
+            // the next batch continues it.
             let mut unconfirmed: Option<(BatchHeader, Vec<u8>)> = None;
             let visit = |batch: &Batch<'_>| {
                 let header = *batch.header();

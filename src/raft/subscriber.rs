@@ -114,6 +114,7 @@ impl Subscriber {
         &mut self,
         source: &mut dyn Source,
     ) -> Result<DeliveryOutcome, Error> {
+        // Tell of another node's leadership at once. This node's own must wait for the log, below.
         let (leader, me) = source.leader();
         if leader.leader_id != Some(me) && self.leader != Some(leader) {
             if !self.send(QuorumEvent::Following(leader.leader_id)) {
@@ -137,6 +138,7 @@ impl Subscriber {
             self.next = Some(next);
         }
 
+        // Deliver the committed batches. `queue` has those that were read, but not yet delivered.
         while let Some(next) = self.next.filter(|next| *next < high_watermark) {
             if self.queue.front().is_none_or(|batch| batch.first > next) {
                 self.queue = source.read(next)?.into();
@@ -147,6 +149,7 @@ impl Subscriber {
             }
             debug_assert!(batch.first <= next, "a gap from {next} to {}", batch.first);
             let last = batch.last;
+            // A batch that ends before `next` is already in the subscriber's state.
             if last >= next && !self.send(QuorumEvent::Committed(batch)) {
                 return Ok(DeliveryOutcome::Again);
             }

@@ -140,8 +140,9 @@ impl QuorumActor {
         }));
     }
 
-    /// Asks the leader `to` to update, add or remove this node's voter entry, and logs the answer.
-    /// The Raft state machine repeats the report after any failure.
+    /// Sends this node's *report* to the leader `to`: a request to update its voter entry, to add
+    /// it as a voter, or to remove the entry of its lost disk so that it can join again. Logs the
+    /// answer. The Raft state machine repeats the report until it has had its effect.
     pub(crate) fn report(
         &mut self,
         to: NodeId,
@@ -186,13 +187,15 @@ impl QuorumActor {
                 "sent this node's voter report to the leader of the metadata quorum"
             );
 
-            // If the leader does not support the request, a retry is pointless.
-            let is_settled = matches!(
+            // Only an update needs its answer: the outcome of the other reports shows in the log.
+            // It is not repeated if it has succeeded, or if the leader does not support the
+            // request.
+            let is_final = matches!(
                 code,
                 Ok(ErrorCode::None | ErrorCode::UnsupportedVersion)
                     | Err(ClientError::Unsupported(_))
             );
-            if report == Report::Update && is_settled {
+            if report == Report::Update && is_final {
                 actor.step(Event::Reported, ctx);
             }
         }));

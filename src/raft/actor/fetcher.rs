@@ -4,6 +4,9 @@
 //! One fetch is always under way, to the leader or, while none is known, to the voters and the bootstrap servers in
 //! turn: every node names the leader in its response (KIP-595). A snapshot is fetched piece by piece into a `.part`
 //! file (KIP-630), and renamed when it is complete and synced; the log then restarts at its end.
+//!
+//! A response carries the sender's *lineage*, a summary of its log's history. If that conflicts
+//! with this node's, the node has an *objection*, and does not follow. See `lineage::guard`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ use crate::lineage::guard::Objection;
 use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::{Event, FetchTarget, Fetched};
 use crate::peers::{Address, Answer};
+use crate::voters::VoterSet;
 use vltava_client::ClientError;
 use vltava_log::files::File;
 use vltava_metadata::snapshot::SnapshotId;
@@ -102,16 +106,18 @@ fn error_from_wire(code: i16) -> Option<ErrorCode> {
     }
 }
 
+/// The address of voter `id` for `listener`.
+fn voter_address(voters: &VoterSet, id: NodeId, listener: &str) -> Option<Address> {
+    let endpoint = voters.get(id)?.at(listener)?;
+    Some((endpoint.host.clone(), endpoint.port))
+}
+
 impl QuorumActor {
     /// Returns the address for the next request: the leader's if `target` names a leader that can
     /// be used, and otherwise that of each known controller in turn. `None` if none is known.
     pub(crate) fn address(&mut self, target: FetchTarget) -> Option<Address> {
         let voters = Arc::clone(self.core.as_ref()?.machine.voters());
         let listener = self.quorum.listener().to_owned();
-        let voter_address = |id| {
-            let endpoint = voters.get(id)?.at(&listener)?;
-            Some((endpoint.host.clone(), endpoint.port))
-        };
 
         // A node with an objection looks for a leader of its own history among all controllers. So
         // does a node whose leader stays unreachable: after a recovery, its stored voters and the
@@ -123,14 +129,16 @@ impl QuorumActor {
             && !(is_unreachable && self.quorum.kraft_version() > 0)
         {
             let reported = self.quorum.0.addresses.lock().get(&id).cloned();
-            if let Some(address) = reported.or_else(|| voter_address(id)) {
+            if let Some(address) = reported.or_else(|| voter_address(&voters, id, &listener)) {
                 return Some(address);
             }
             // The leader's address is unknown: fall through, because any node's response names it.
         }
 
         let mut candidates = self.spec.bootstrap_servers.clone();
-        candidates.extend(voters.iter().filter_map(|voter| voter_address(voter.key.id)));
+        candidates.extend(
+            voters.iter().filter_map(|voter| voter_address(&voters, voter.key.id, &listener)),
+        );
         candidates.extend(self.quorum.0.addresses.lock().values().cloned());
         if self.quorum.is_displaced() {
             // This node runs on a copied volume, whose stored addresses lead to the original
@@ -143,6 +151,7 @@ impl QuorumActor {
             self.spec.endpoints.iter().map(|endpoint| (&*endpoint.host, endpoint.port)).collect();
         candidates.retain(|(host, port)| !own_addresses.contains(&(&**host, *port)));
 
+        // Take the candidates in turn. There is no remainder if there are none.
         self.following.round = self.following.round.wrapping_add(1);
         let index = self.following.round.checked_rem(candidates.len())?;
         candidates.get(index).cloned()
@@ -175,6 +184,7 @@ impl QuorumActor {
                 partitions: vec![partition],
                 ..Default::default()
             }],
+            // Vltava's own tagged fields tell the leader this log's lineage. Kafka ignores them.
             unknown_tags: self.quorum.fetch_tags(),
             ..Default::default()
         }
@@ -271,6 +281,7 @@ impl QuorumActor {
             _ => return self.handle_refused_fetch(response.error_code, ctx),
         };
 
+        // The machine needs only each batch's epoch and offsets, and the control records.
         let bytes = partition.records.unwrap_or_default();
         let read =
             batch::outline(&bytes).and_then(|batches| Ok((batches, batch::control(&bytes)?)));
@@ -306,6 +317,7 @@ impl QuorumActor {
             self.following.logged_failures.clear();
         }
 
+        // The leader's lineage is stored with its snapshot, once that is downloaded.
         if fetched.snapshot.is_some() {
             self.following.offered = lineage;
         }
@@ -434,14 +446,14 @@ impl QuorumActor {
         response: FetchSnapshotResponse,
         ctx: &mut Context<Self>,
     ) -> Result<(), Error> {
-        let wanted =
+        let awaited =
             self.core.as_ref().and_then(|core| core.machine.role().known_leader()?.snapshot);
         let downloading = self
             .following
             .part
             .as_ref()
             .map(|part| OffsetAndEpoch::new(part.id.offset, part.id.epoch));
-        if wanted != downloading {
+        if awaited != downloading {
             // The leader has changed during the snapshot fetch. A late response must not replace the log.
             self.following.part = None;
             return Ok(());
@@ -456,6 +468,8 @@ impl QuorumActor {
         if let Some(code) =
             error_from_wire(response.error_code).or(error_from_wire(partition.error_code))
         {
+            // Pass the error on like that of a fetch: the machine then gives the snapshot up, and
+            // may learn of a new leader.
             self.following.part = None;
             let leader = leader_from_wire(
                 partition.current_leader.leader_id,
@@ -475,6 +489,7 @@ impl QuorumActor {
         part.position += partition.unaligned_records.len() as u64;
 
         let is_complete = u64::try_from(partition.size).is_ok_and(|size| part.position >= size);
+        // An empty part makes no progress. Asking again at once could loop for ever.
         if !is_complete && partition.unaligned_records.is_empty() {
             self.step(FETCH_FAILED, ctx);
             return Ok(());

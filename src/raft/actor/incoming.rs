@@ -224,6 +224,8 @@ impl Handler<OfferImage> for QuorumActor {
         let (kraft_version, voters) = core.machine.history().at(id.offset);
         let voters = voters.map(voters_record);
         let contents = Contents { kraft_version, voters, ..Contents::default() };
+        // The bytes of the log that this snapshot will cover, which then no longer count towards
+        // the next.
         let covered_bytes = core.uncovered_bytes;
         let backup = self.spec.backup.clone();
         let writing = vltava_runtime::blocking::spawn_blocking(move || {
@@ -232,6 +234,7 @@ impl Handler<OfferImage> for QuorumActor {
 
         ctx.spawn(writing.into_actor(self).map(move |written, actor: &mut Self, ctx| {
             actor.snapshotting = false;
+            // The outer result is that of the blocking task, and the inner one that of the write.
             match written {
                 Ok(Ok((id, bytes))) => {
                     let now = actor.spec.clock.monotonic();

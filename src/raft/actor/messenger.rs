@@ -1,5 +1,8 @@
 //! The quorum's actor as a client in elections: it asks voters for their votes, and tells them that this node leads or
 //! no longer does. Sends the requests that the machine asks for, and passes the responses on to it.
+//!
+//! Each request carries this log's whole *lineage*, the summary of its history, in a tagged field.
+//! So a node with another history can refuse it.
 
 use actix::{ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
 
@@ -124,7 +127,7 @@ impl QuorumActor {
                 partitions: vec![partition],
                 ..Default::default()
             }],
-            unknown_tags: self.quorum.lineage_tags(true),
+            unknown_tags: self.quorum.whole_lineage_tags(),
         }
     }
 
@@ -174,7 +177,7 @@ impl QuorumActor {
                     ..Default::default()
                 }],
                 leader_endpoints: endpoints.collect(),
-                unknown_tags: self.quorum.lineage_tags(true),
+                unknown_tags: self.quorum.whole_lineage_tags(),
             };
 
             let answer = self.spec.peers.begin_epoch(&address, request);
@@ -230,7 +233,7 @@ impl QuorumActor {
                 ..Default::default()
             }],
             leader_endpoints: endpoints.collect(),
-            unknown_tags: self.quorum.lineage_tags(true),
+            unknown_tags: self.quorum.whole_lineage_tags(),
         };
 
         for &id in to {

@@ -175,8 +175,10 @@ impl QuorumActor {
         self.spec.clock.now()
     }
 
-    /// Repairs and opens the files, and builds the machine from their contents.
+    /// Repairs and opens the files of the metadata log, and builds the Raft state machine from
+    /// their contents.
     fn open(&mut self) -> Result<(), Error> {
+        // The end of the committed records that damage has destroyed; offset 0 if there are none.
         let lost = self.repair_files()?;
         let spec = &self.spec;
         let now = spec.clock.now();
@@ -188,6 +190,7 @@ impl QuorumActor {
             now,
         )?;
         let Opened { state, mut shape, history } = opened;
+        // A static quorum has its voters in the configuration, and not in the log.
         let history = history.with_fixed(spec.fixed_voters.clone().unwrap_or_default());
         let voters = history.voters();
 
@@ -195,6 +198,9 @@ impl QuorumActor {
         if is_controller {
             configured::check_voter_change(&store, state, &history)?;
         }
+
+        // A sole voter that has lost nothing becomes leader without fetching, and can skip this
+        // sync.
         let leads_at_once = voters.is_only(spec.me) && lost.offset == 0;
         if !leads_at_once {
             // A voter's fetch position promises the leader that the log before it is on disk. Also, unsynced records do
@@ -306,7 +312,8 @@ impl QuorumActor {
         Ok(Some(answer))
     }
 
-    /// Carries out one effect. `now` is the wall-clock time, for the timestamps of records.
+    /// Carries out one effect of the Raft state machine. `now` is the wall-clock time, for the
+    /// timestamps of records. A `ticket` identifies the request that waits for an answer.
     fn perform(
         &mut self,
         effect: Effect,
@@ -329,11 +336,13 @@ impl QuorumActor {
                 self.flush_soon(ctx);
             }
             Effect::Committed { ticket, last } => {
-                self.quorum.metrics().settled(ticket, true, self.spec.clock.monotonic());
+                let is_committed = true;
+                self.quorum.metrics().settled(ticket, is_committed, self.spec.clock.monotonic());
                 core.answer(ticket, Ok(last));
             }
             Effect::Refuse { ticket, code } => {
-                self.quorum.metrics().settled(ticket, false, self.spec.clock.monotonic());
+                let is_committed = false;
+                self.quorum.metrics().settled(ticket, is_committed, self.spec.clock.monotonic());
                 core.answer(ticket, Err(code));
             }
             Effect::Changed { ticket, outcome } => {
@@ -342,13 +351,17 @@ impl QuorumActor {
                     let _ = answer.send(outcome);
                 }
             }
+            // These are requests to the active controller, which gets them as a subscriber.
             Effect::VotersDue | Effect::RemovedFromVoters => self.deliver_events(ctx),
             Effect::AskVersions { ticket, voter } => self.ask_versions(ticket, &voter, ctx),
             Effect::Report { to, epoch, report } => self.report(to, epoch, report, ctx),
             Effect::Advance(high_watermark) => {
+                // Subscribers get no records until the log has caught up with the leader's once.
                 core.is_current |= core.machine.has_caught_up();
                 core.store.set_high_watermark(high_watermark);
                 self.quorum.0.high_watermark.store(high_watermark, Ordering::Release);
+                // A commit shows that this node has the history of its leader, so it no longer
+                // refuses to follow.
                 self.withdraw_objection();
                 self.deliver_events(ctx);
             }
@@ -480,12 +493,14 @@ impl Handler<Propose> for QuorumActor {
             batches.iter().map(|batch| batch::encode_records(batch)).collect();
         let refused = match (&mut self.core, encoded) {
             (None, _) => ErrorCode::NotController,
+            // Too many batches wait for the disk. This error makes the controller reload and retry.
             (Some(core), _) if core.is_congested() => ErrorCode::NotController,
             (Some(_), Err(error)) => {
                 tracing::error!(%error, "cannot encode a metadata record");
                 ErrorCode::UnknownServerError
             }
             (Some(core), Ok(encoded)) => {
+                // The ticket links the proposal to its answer, which waits for the commit.
                 let count = encoded.iter().map(Vec::len).sum::<usize>();
                 self.next_ticket += 1;
                 let ticket = self.next_ticket;

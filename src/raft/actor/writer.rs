@@ -83,6 +83,7 @@ impl QuorumActor {
         state: ElectionState,
         ctx: &mut Context<Self>,
     ) -> Result<(), Error> {
+        // This state replaces one whose write still waits for a retry.
         if let Some((_, earlier)) = self.state_due.take() {
             ctx.cancel_future(earlier);
         }
@@ -93,6 +94,7 @@ impl QuorumActor {
         let is_new_vote =
             state.voted.is_some() && (state.epoch, state.voted) != (durable.epoch, durable.voted);
         let is_binding = is_new_vote || state.leader_id == Some(machine.me().id);
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         let written = if faults::is_planted("vote-not-synced") {
             Ok(())
         } else {
@@ -140,8 +142,9 @@ impl QuorumActor {
         };
 
         if let Some(file) = core.store.committed_due(self.spec.clock.monotonic()) {
-            // If this sync of `quorum-committed` fails, a power failure brings back an earlier
-            // offset, which is committed too.
+            // Also sync the file `quorum-committed`, which notes how far the log is committed.
+            // Nobody waits for that: if it fails, a power failure brings back an earlier offset,
+            // which is committed too.
             drop(vltava_runtime::blocking::spawn_blocking(move || file.fdatasync()));
         }
 
@@ -150,6 +153,7 @@ impl QuorumActor {
         #[cfg(debug_assertions)]
         let name = format!("{}-{}", self.spec.cluster_id, self.spec.me.id);
         let running = vltava_runtime::blocking::spawn_blocking(move || {
+            // A point at which tests can hold the sync back.
             #[cfg(debug_assertions)]
             faults::pass("sync", &name);
             task.run().map(|()| task)

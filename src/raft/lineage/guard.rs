@@ -2,6 +2,10 @@
 //! node whose lineage conflicts with this one's. So neither side can harm the other, and a node follows again as soon
 //! as a leader of its own history answers. Until then it has an *objection*, which it stores and reports.
 //!
+//! Controllers that were formatted again, or restored from a copy, have *another history*: the same
+//! offsets and epochs with other records. A *lineage* summarizes a log's history, so that two nodes
+//! can notice that. A node of another history is called a *stranger*.
+//!
 //! A copied volume has the right history, but stores the addresses of the original cluster's
 //! voters. A node whose settings name none of these addresses is *displaced*. It talks only to its
 //! configured controllers, until a controller that is not displaced answers, or a probe shows that
@@ -157,8 +161,9 @@ impl Quorum {
         self.is_displaced() || self.0.guard.objection.lock().as_ref().is_some_and(is_left_behind)
     }
 
-    /// Checks the lineage in a request's tagged fields against this node's. `fetcher` is the sender
-    /// of a fetch, and `None` for a request of the election protocol.
+    /// Decides whether a request of another node may reach the Raft state machine, by comparing the
+    /// lineage in its tagged fields with this node's. `fetcher` is the sender of a fetch, and
+    /// `None` for a request of the election protocol.
     ///
     /// Errors: `INCONSISTENT_CLUSTER_ID` for another history; `BROKER_NOT_AVAILABLE` if this node cannot take part.
     pub fn admit(&self, tags: &UnknownTags, fetcher: Option<NodeId>) -> Result<(), ErrorCode> {
@@ -171,6 +176,8 @@ impl Quorum {
 
         let ours = guard.lineage.load();
         let theirs = Lineage::from_tags(tags);
+        // This node cannot take part if it keeps out of elections, or has not read its own lineage
+        // yet.
         if self.abstains() || (ours.is_none() && theirs.is_some()) {
             return Err(ErrorCode::BrokerNotAvailable);
         }
@@ -188,7 +195,8 @@ impl Quorum {
         let Some(offset) = conflict else { return Ok(()) };
         match fetcher {
             Some(id) => self.note_stranger(id),
-            // If the message is lost, the next request causes another.
+            // A candidate or leader of another history makes this node raise an objection. If the
+            // message to the actor is lost, the next request causes another.
             None => drop(self.0.actor.try_send(ConflictSeen(offset))),
         }
         Err(ErrorCode::InconsistentClusterId)
@@ -201,6 +209,12 @@ impl Quorum {
         if request_tags.get(tag::LINEAGE).is_none() {
             return UnknownTags::default();
         }
+        self.lineage_tags(is_whole)
+    }
+
+    /// This node's whole lineage as tagged fields, as requests of the election protocol carry it.
+    pub(crate) fn whole_lineage_tags(&self) -> UnknownTags {
+        let is_whole = true;
         self.lineage_tags(is_whole)
     }
 
@@ -312,6 +326,8 @@ impl QuorumActor {
             .filter_map(|voter| voter.at(listener))
             .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .collect();
+        // A voter will send a probe to its own stored address. Its seed lets it recognize that
+        // probe.
         let probe = stored_endpoint
             .map(|endpoint| ((endpoint.host.clone(), endpoint.port), self.spec.seed.to_be_bytes()));
         Some(Displaced { voters: addresses.join(", "), probe })
@@ -348,9 +364,13 @@ impl QuorumActor {
     /// Returns the reason not to follow a fetch response, judged by its epochs and offsets alone.
     /// This also works with Kafka's controllers, which send no lineage.
     pub(crate) fn check_response(&mut self, fetched: &Fetched) -> Option<Objection> {
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
             return None;
         }
+
+        // A leader with an older epoch than this log may only be cut off from its quorum, and
+        // resigns soon. If it stays, the controllers have lost metadata.
         let core = self.core.as_ref()?;
         let epoch = fetched.leader.epoch;
         let own_epoch = core.machine.shape().last_epoch();
@@ -365,11 +385,12 @@ impl QuorumActor {
             )));
         }
 
-        // No leader of this history would make the node give up committed records.
-        let kept = core.machine.retained_offset(fetched)?;
+        // No leader of this history would make the node give up committed records. `retained` is
+        // the offset at which the response would cut or replace the log, if it does so at all.
+        let retained = core.machine.retained_offset(fetched)?;
         let high_watermark = core.machine.high_watermark().unwrap_or(0);
         let committed = high_watermark.max(core.store.ledger().lineage.committed);
-        if kept < committed { Some(differs_at(kept)) } else { None }
+        if retained < committed { Some(differs_at(retained)) } else { None }
     }
 
     /// Notes a response that has passed the checks. It ends a displacement, unless the controller

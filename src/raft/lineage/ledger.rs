@@ -1,5 +1,8 @@
-//! Keeps the lineage of a metadata log in two files beside it. Kafka and earlier releases ignore them, and may change
-//! the log meanwhile: so the log decides, and a file that contradicts it, or is damaged, is not used.
+//! Keeps the lineage of a metadata log in two files beside it. The lineage is a list of *spans*:
+//! the offsets of each epoch, with a *mark*, the checksum of the epoch's first batch.
+//!
+//! Kafka and earlier releases ignore these files, and may change the log meanwhile: so the log
+//! decides, and a file that contradicts it, or is damaged, is not used.
 //!
 //! * `quorum-history` has the epochs that snapshots cover, and the node's objection to its controllers.
 //!   If it cannot be decoded, a copy is kept before it is written again.
@@ -106,11 +109,14 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Reads the lineage of the log in `dir`, whose latest snapshot is `latest`. Changes no file.
+    /// Reads the lineage of the log in `dir`, whose latest snapshot is `latest`, by combining the
+    /// log's batches with both files. Changes no file.
     pub(crate) fn read(files: &dyn Files, dir: &Path, latest: SnapshotId) -> Result<Self, Error> {
         let committed: Option<Committed> = read_file(files, &dir.join(COMMITTED))?;
         let (promised, epoch, mark) = committed.unwrap_or_default();
         let mut ledger = Self { promised, ..Self::default() };
+
+        // Scan the log. Only the changes after the committed offset still wait for their commit.
         scan(files, dir, |batch| {
             ledger.append(batch);
             if batch.header().next_offset() <= promised.max(latest.offset) {

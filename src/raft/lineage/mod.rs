@@ -185,6 +185,7 @@ impl Lineage {
 
     /// The lineage in a message; none from Kafka's nodes and earlier releases.
     pub(crate) fn from_tags(tags: &UnknownTags) -> Option<Self> {
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
             return None;
         }

@@ -87,13 +87,15 @@ impl Machine {
     }
 
     /// Validates a voter change, and makes it the leader's pending change. Returns the effect that
-    /// starts its first stage, or the answer if nothing needs to be written.
+    /// starts its first stage, or the answer if nothing needs to be written. `ticket` identifies
+    /// the request.
     fn begin_change(
         &mut self,
         ticket: u64,
         change: VoterChange,
         now: Millis,
     ) -> Result<Vec<Effect>, ApiError> {
+        // Only an update names the epoch of the leader for which it is meant.
         let epoch = match &change {
             VoterChange::Update { epoch, .. } => *epoch,
             _ => self.epoch(),
@@ -107,6 +109,8 @@ impl Machine {
             return Err(ErrorCode::InvalidRequest.into());
         }
 
+        // A static quorum cannot change. Its leader only remembers the voters' details, for an
+        // upgrade.
         if level < DYNAMIC {
             return match change {
                 VoterChange::Update { voter, .. } => self.remember_fixed_voter(ticket, voter),
@@ -219,8 +223,9 @@ fn unsupported(what: &str, level: i16) -> ApiError {
 
 /// Moving a voter change through its stages.
 impl Machine {
-    /// Handles the levels of `kraft.version` that the new voter supports, or its failure to answer.
-    /// If it supports the cluster's level, it may catch up; otherwise the change is refused.
+    /// Handles the lowest and highest `kraft.version` that the new voter supports, or its failure
+    /// to answer. If it supports the cluster's level, it may catch up; otherwise the change is
+    /// refused. An answer for another change than the pending one, `ticket`, is ignored.
     pub(crate) fn versions_known(
         &mut self,
         ticket: u64,
@@ -314,6 +319,7 @@ impl Machine {
         };
         let Some(voters) = voters else { return refuse(ErrorCode::InvalidUpdateVersion) };
 
+        // With an upgrade, the record of `kraft.version` comes before that of the voters.
         let count = voters_len(upgrade);
         let first = self.shape.append(epoch, count);
         let last = first + count - 1;
@@ -335,6 +341,7 @@ impl Machine {
             }
         }
 
+        // A sole voter needs no followers, so the timers that watch them depend on the new set.
         let has_other_voters =
             self.history.voters().iter().any(|voter| voter.key.id != self.settings.me.id);
         leader.update_quorum_timers(has_other_voters, now, &self.settings);

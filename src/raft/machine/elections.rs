@@ -36,7 +36,8 @@ const EPOCHS: RangeInclusive<LeaderEpoch> = 0..=1 << 30;
 
 /// Handling of other nodes' election requests.
 impl Machine {
-    /// Answers a request of the election protocol. The answer may be sent only after the effects are carried out.
+    /// Answers Vote, BeginQuorumEpoch or EndQuorumEpoch. The answer may be sent only after the
+    /// effects are carried out.
     pub(crate) fn elect(
         &mut self,
         request: &ElectionRequest,
@@ -48,6 +49,7 @@ impl Machine {
             return (ElectionAnswer { code, granted: false }, Vec::new());
         }
 
+        // The boolean says whether a vote is granted, and so is false for the other requests.
         let outcome: Result<_, ErrorCode> = self.with_invariant_checks(|machine| match *request {
             ElectionRequest::Vote { candidate, epoch, last, voter, pre_vote } => {
                 machine.check_vote(candidate, epoch, last, voter, pre_vote)?;
@@ -79,7 +81,8 @@ impl Machine {
         if !EPOCHS.contains(&epoch) {
             return Err(ErrorCode::InvalidRequest);
         }
-        if last.offset < 0 || last.epoch < 0 || last.epoch > epoch - i32::from(!pre_vote) {
+        let last_epoch_max = if pre_vote { epoch } else { epoch - 1 };
+        if last.offset < 0 || last.epoch < 0 || last.epoch > last_epoch_max {
             return Err(ErrorCode::InvalidRequest);
         }
         if epoch < self.epoch() {
@@ -138,11 +141,14 @@ impl Machine {
             return (false, Vec::new());
         }
 
-        // When comparing logs, the last epoch decides; the end offset only breaks a tie.
+        // When comparing logs, the last epoch decides; the end offset only breaks a tie. The
+        // candidate must also have any committed records that this node has lost by damage.
         let end = self.shape.end();
         let is_up_to_date =
             (last.epoch, last.offset) >= (end.epoch, end.offset) && self.covers_lost_records(last);
         let granted = is_up_to_date && (is_later_epoch || self.may_vote(candidate, pre_vote));
+        // A pre-vote that involves an unknown voter must not move this node to the candidate's
+        // epoch.
         if pre_vote && !are_both_voters {
             return (granted, Vec::new());
         }
@@ -236,17 +242,21 @@ impl Machine {
         voter: ReplicaKey,
         now: Millis,
     ) -> Result<Vec<Effect>, ErrorCode> {
+        // An announcement of an old epoch is refused for its epoch, whoever it is addressed to.
         if epoch >= self.epoch() {
             self.check_voter(voter)?;
         }
         self.check_claim(leader_id, epoch)?;
+        // This node cannot follow itself. A claim in its name is true only if it does lead in that
+        // epoch.
         if leader_id == self.settings.me.id {
             let leads = matches!(self.role, Role::Leader(_)) && epoch == self.epoch();
             return if leads { Ok(Vec::new()) } else { Err(ErrorCode::InconsistentVoterSet) };
         }
 
         match &self.role {
-            // The leader that was presumed lost is alive.
+            // This node is asking for pre-votes because it took this leader for lost, but the
+            // leader is alive.
             Role::Prospective(role) if role.epoch == epoch && role.leader_id == Some(leader_id) => {
                 let deadline = now + self.settings.fetch_timeout_ms;
                 let follower = role.to_follower(leader_id, deadline);
@@ -279,6 +289,8 @@ impl Machine {
             successors.iter().position(|key| self.check_voter(*key).is_ok() && key.id == me.id);
         let delay_ms = self.succession_delay(rank, successors.len());
 
+        // Treat the leader as gone, so that this node grants pre-votes, and stands when its turn
+        // comes.
         let Role::Follower(follower) = &mut self.role else { return Ok(effects) };
         follower.leader.is_live = false;
         follower.leader.deadline = now + delay_ms;
@@ -339,8 +351,9 @@ impl Machine {
         }
     }
 
-    /// Counts the answer of `voter` to a request in `epoch`, and ends the round if it is decided. A
-    /// missing response counts as a refusal.
+    /// Counts the answer of `voter` to this node's request for a vote or pre-vote in `epoch`, and
+    /// ends the round if it is decided. `vote` is `None` without a response, which counts as a
+    /// refusal.
     pub(crate) fn voted(
         &mut self,
         voter: NodeId,
@@ -372,16 +385,20 @@ impl Machine {
                 if role.ballot.is_won() {
                     return self.become_leader(now);
                 }
+                // After a lost election, try again after a random backoff instead of the election
+                // timeout.
                 if role.ballot.is_lost() && !role.is_backing_off {
                     role.is_backing_off = true;
                     let retries = role.retries;
                     let retry_at = now + self.backoff(retries);
+                    // The role is borrowed again, because `backoff` needed the whole machine.
                     if let Role::Candidate(role) = &mut self.role {
                         role.election_at = retry_at;
                     }
                 }
                 Vec::new()
             }
+            // The answer belongs to an earlier round.
             _ => Vec::new(),
         }
     }
@@ -440,12 +457,16 @@ impl Machine {
         let Role::Candidate(candidate) = &self.role else { return Vec::new() };
         let candidate = candidate.clone();
         let epoch = candidate.epoch;
-        let (first, bootstrap) = self.begin_log(epoch);
+        let (first, writes_voters) = self.begin_log(epoch);
 
         let others = self.other_voters();
         let mut leader = candidate.to_leader(first);
         if self.history.kraft_version() == 0 && self.settings.is_controller() {
-            leader.known_voters = self.voters().updated(self.settings.voter(), true).map(Arc::new);
+            // In a static quorum the leader collects the voters' directory ids, beginning with its
+            // own. It needs them for an upgrade of `kraft.version`.
+            let is_fixed = true;
+            leader.known_voters =
+                self.voters().updated(self.settings.voter(), is_fixed).map(Arc::new);
         }
         if !others.is_empty() {
             leader.expect_followers(now, &self.settings);
@@ -456,7 +477,7 @@ impl Machine {
 
         let mut effects = vec![
             Effect::WriteState(self.election_state()),
-            Effect::AppendLeaderChange { epoch, first, granting, bootstrap },
+            Effect::AppendLeaderChange { epoch, first, granting, bootstrap: writes_voters },
             Effect::Publish(self.leader()),
         ];
         if !others.is_empty() {

@@ -94,6 +94,7 @@ impl Machine {
     /// snapshot, or truncates a diverging log, or appends the records. An empty response may still
     /// advance the high watermark.
     pub(crate) fn fetched(&mut self, fetched: &Fetched, now: Millis) -> Vec<Effect> {
+        // A response that names a newer leader or epoch only changes the role.
         let effects = self.learn_leader(fetched.leader, now);
         if !effects.is_empty() {
             return effects;
@@ -107,6 +108,8 @@ impl Machine {
         }
         let Some(leader) = self.role.known_leader_mut() else { return self.back_off(now) };
         if fetched.code.is_some() {
+            // After an error, give up the download of a snapshot. The next fetch shows what is
+            // needed.
             leader.snapshot = None;
         }
         let is_from_leader =
@@ -116,6 +119,8 @@ impl Machine {
         }
 
         leader.is_live = true;
+        // The node counts as caught up once it reaches the first high watermark that this leader
+        // has sent.
         leader.goal = leader.goal.or(fetched.high_watermark);
         leader.deadline = now + timeout_ms;
         self.retry_at = None;
@@ -133,6 +138,7 @@ impl Machine {
             leader.high_watermark = fetched.high_watermark.or(leader.high_watermark);
         }
         if let Role::Follower(follower) = &mut self.role {
+            // The leader answers, so the backoff of this node's elections starts over.
             follower.retries = 0;
         }
 
@@ -184,9 +190,10 @@ impl Machine {
         effects
     }
 
-    /// Appends the batches of a fetch if they start at the log's end. Otherwise fetches again: the response may belong
-    /// to an older request.
+    /// Appends the batches of a fetch if they continue the log, which ends at `end`. Otherwise
+    /// fetches again: the response may belong to an older request.
     fn append(&mut self, fetched: &Fetched, end: Offset, now: Millis) -> Vec<Effect> {
+        // Check all batches first, so that a bad response changes nothing.
         let mut next = end;
         let mut latest = self.shape.last_epoch();
         for &(epoch, first, last) in &fetched.batches {

@@ -189,8 +189,8 @@ impl Leader {
         is_due
     }
 
-    /// Notes a fetch by `replica`. Once a majority has fetched, the leader included, the deadline for resigning is
-    /// reset.
+    /// Notes a fetch by `replica`, for the check-quorum timer: a leader resigns unless a majority,
+    /// itself included, fetches in time. Once that majority has fetched, the timer starts again.
     pub(crate) fn heard_from(
         &mut self,
         replica: ReplicaKey,
@@ -198,8 +198,8 @@ impl Leader {
         now: Millis,
         settings: &Settings,
     ) {
-        // A voter that is down stays listed, so that an operator sees since when. Only entries for its former
-        // directories are dropped.
+        // Forget observers that have long been silent. A voter that is down stays listed, so that
+        // an operator sees since when. Only entries for its former directories are dropped.
         self.replicas.retain(|key, progress| {
             let is_recent = now - progress.last_fetch_ms <= OBSERVER_SESSION_MS;
             is_recent || (key.id != replica.id && voters.contains(*key))
@@ -211,8 +211,9 @@ impl Leader {
         self.heard.insert(replica.id);
         self.heard.retain(|id| voters.get(*id).is_some());
         // A leader that has just been removed from the voters is no part of the majority.
-        let own_vote = usize::from(voters.contains(settings.me));
-        if self.heard.len() + own_vote > voters.len() / 2 {
+        let is_leader_voter = voters.contains(settings.me);
+        let heard_count = if is_leader_voter { self.heard.len() + 1 } else { self.heard.len() };
+        if heard_count > voters.len() / 2 {
             self.expect_followers(now, settings);
         }
     }
@@ -309,6 +310,8 @@ impl Leader {
             let is_me = voter.key.id == me.id;
             ends.push(if is_me { synced } else { self.voter(voters, voter.key).end });
         }
+
+        // With the ends sorted downwards, a majority has at least the one in the middle.
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let majority_end = synced.min(*ends.get(ends.len() / 2)?);
 

@@ -100,8 +100,12 @@ impl Machine {
         effects
     }
 
-    /// Updates `seat` from the committed voters, with `controller.quorum.auto.format.enable`. Does
-    /// nothing until the node has caught up, because old records say nothing about the present.
+    /// Updates `seat`, which tells whether this node is or was a voter, from the committed voters.
+    /// A node that has lost its disk may then rejoin, but one that an operator has removed does
+    /// not.
+    ///
+    /// Only with `controller.quorum.auto.format.enable`. Does nothing until the node has caught up,
+    /// because old records say nothing about the present.
     pub(crate) fn update_seat(&mut self, now: Millis) {
         let is_current = matches!(self.role, Role::Leader(_))
             || (self.role.known_leader().is_some() && self.has_caught_up());
@@ -120,9 +124,11 @@ impl Machine {
             (Seat::Held, _) => Seat::Held,
             _ if was_voter => Seat::Held,
             (_, Some(_)) if voters.contains(me) => Seat::Held,
+            // The voters have this node's id with another directory: the entry of its lost disk.
             (_, Some(_)) => Seat::Former,
             (Seat::Former, None) => {
-                // The quorum is short of a voter now, so the request to join must not wait.
+                // That entry was removed. The quorum is short of a voter now, so the request to
+                // join must not wait.
                 if let Some(leader) = self.role.known_leader_mut() {
                     leader.report_at = now;
                 }
@@ -168,11 +174,15 @@ impl Machine {
         let voters = self.history.voters();
         let is_dynamic = self.history.kraft_version() > 0;
         match &self.role {
+            // A voter in the log reports when its addresses or versions have changed.
             Role::Follower(_) if is_dynamic => voters
                 .is_outdated_by(&settings.voter(), settings.is_host_guessed)
                 .then_some(Report::Update),
+            // A configured voter tells each leader its directory id once.
             Role::Follower(_) => (!leader.knows_me).then_some(Report::Update),
-            // The old entry is removed only when this node can take its place at once.
+            // A controller that wants to become a voter first has the entry of its lost disk
+            // removed, if there is one. It waits until it has caught up, so that it can take that
+            // place at once.
             Role::Observer(_) if is_dynamic && self.wants_vote() && self.has_caught_up() => {
                 let old_entry = voters.get(settings.me.id).map(|voter| voter.key);
                 Some(old_entry.map_or(Report::Join, Report::Replace))

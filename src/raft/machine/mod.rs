@@ -92,7 +92,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine with the stored election `state`, a log of this `shape`, and the voters in `history`.
+    /// A machine with the stored election `state`, and the voters in `history`. `shape` has the
+    /// log's start, end and epochs.
     pub(crate) fn new(
         settings: Settings,
         history: History,
@@ -304,6 +305,7 @@ impl Machine {
                 self.snapshot_fetched(snapshot, &control, now)
             }
             Event::SnapshotWritten(snapshot) => {
+                // The log's shape has the oldest and the latest snapshot.
                 let (oldest, latest) = self.shape.snapshots.unwrap_or((snapshot, snapshot));
                 // A later snapshot may have come from the leader while this one was written.
                 let latest = if latest.offset > snapshot.offset { latest } else { snapshot };
@@ -330,6 +332,7 @@ impl Machine {
                 self.reported();
                 Vec::new()
             }
+            // A sole voter has no successor, so it goes on leading.
             Event::Resign if self.voters().is_only(self.settings.me) => Vec::new(),
             Event::Resign => self.resign(now),
             Event::Stop => self.stop(),
@@ -366,6 +369,7 @@ impl Machine {
         }
 
         match &mut self.role {
+            // No leader was elected or heard in time, so this node stands for election.
             Role::Unattached(Unattached { election_at: deadline, .. })
             | Role::Candidate(Candidate { election_at: deadline, .. })
             | Role::Follower(Follower { leader: KnownLeader { deadline, .. }, .. })
@@ -397,6 +401,8 @@ impl Machine {
                 self.resign(now)
             }
             Role::Leader(leader) => {
+                // The leader announces itself periodically, for voters that have missed its
+                // election.
                 if leader.take_due_announcement(now, &self.settings) {
                     return vec![Effect::BeginEpoch {
                         epoch: self.epoch(),
@@ -405,6 +411,7 @@ impl Machine {
                 }
                 Vec::new()
             }
+            // The backoff after a failed fetch is over.
             _ if self.retry_at.is_some_and(|at| at <= now) => {
                 self.fetch_now().into_iter().collect()
             }
@@ -473,8 +480,9 @@ impl Machine {
         effects
     }
 
-    /// Compares the log of a fetcher at `position` with this one. If they agree, records the
-    /// progress of `replica`, which may commit records. `replica` is `None` if it is not tracked.
+    /// Serves a fetch as the leader: compares the log of the fetcher, which ends at `position`,
+    /// with this one. If they agree, records the progress of `replica`, which may commit records.
+    /// `replica` is `None` if the fetcher's progress is not tracked. The caller reads the records.
     pub(crate) fn fetch(
         &mut self,
         replica: Option<ReplicaKey>,
@@ -496,6 +504,7 @@ impl Machine {
                 leader.fetched(replica, position.offset, machine.shape.end, now);
                 leader.heard_from(replica, machine.history.voters(), now, &machine.settings);
                 effects = machine.advance(now);
+                // The fetcher may be a new voter that is added once it has caught up.
                 effects.extend(machine.catch_up(now));
             }
             (Ok(compared), effects)

@@ -70,7 +70,9 @@ impl Shape {
         );
 
         let mut pairs = self.epochs.iter().zip(self.epochs.iter().skip(1));
-        let ascend = pairs.all(|(before, after)| before.0 < after.0 && before.1 <= after.1);
+        let ascend = pairs.all(|((epoch, start), (next_epoch, next_start))| {
+            epoch < next_epoch && start <= next_start
+        });
         debug_assert!(
             self.epochs.last().is_none_or(|&(_, start)| start <= self.end),
             "an epoch starts after the end of the log"
@@ -152,7 +154,8 @@ impl Shape {
         }
     }
 
-    /// Compares this log with that of a fetcher at `position` (KIP-595, KIP-630).
+    /// Compares this log with that of a fetcher, which ends at `position` (KIP-595, KIP-630). A
+    /// *cleaned* log is one whose first records were deleted after a snapshot.
     pub(crate) fn compare(&self, position: OffsetAndEpoch) -> Compared {
         let OffsetAndEpoch { offset, epoch } = position;
 

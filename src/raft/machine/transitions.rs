@@ -94,6 +94,9 @@ impl Machine {
         self.role = role;
         let leader = self.leader();
         let state = self.election_state();
+
+        // Write the state for a new epoch, vote or leader. Merely losing sight of the leader needs
+        // no write.
         let is_new_leader = state.leader_id.is_some() && state.leader_id != old_state.leader_id;
         let mut effects = Vec::new();
         if (state.epoch, state.voted) != (old_state.epoch, old_state.voted) || is_new_leader {

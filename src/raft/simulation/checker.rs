@@ -158,10 +158,13 @@ impl Checker {
         assert!(log.starts_with(&self.committed), "leader {leader} lacks committed records");
     }
 
-    /// Records that a node considers everything before `end` committed, and checks that.
+    /// Records that node `id` considers everything before the offset `end` committed, and asserts
+    /// that it may: no committed record has changed, and a leader commits only what a majority has
+    /// on disk.
     pub(super) fn commit(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId, end: Offset) {
         let node = &nodes[&id];
         let known = self.committed.len().min(at(end));
+        // Only the last few records are compared, to keep the simulation fast.
         let recent = known.saturating_sub(20)..known;
         assert_eq!(node.log[recent.clone()], self.committed[recent], "a committed record changed");
         assert!(node.synced >= end, "node {id} has committed more than its disk holds");
@@ -170,21 +173,25 @@ impl Checker {
             assert!(self.committed.len() >= at(end), "a follower commits before its leader");
             return;
         };
+        // A deposed leader may report an older high watermark.
         if leader.epoch >= self.latest {
             assert!(at(end) >= self.committed.len(), "the high watermark falls");
             self.latest = leader.epoch;
         }
-        let holds = |voter: &ReplicaKey| {
+
+        // A voter counts if it still has the disk with which it was added, and has synced the
+        // records.
+        let has_records = |voter: &ReplicaKey| {
             let other = &nodes[&voter.id];
             *voter == key(voter.id, other.directory)
                 && other.synced >= end
                 && other.log[known..at(end)] == node.log[known..at(end)]
         };
         let voters = machine.voters();
-        let holding = voters.iter().filter(|voter| holds(&voter.key)).count();
+        let holders = voters.iter().filter(|voter| has_records(&voter.key)).count();
         assert!(
-            holding > voters.len() / 2,
-            "committed up to {end}, but only {holding} disks of the voters {voters} have it"
+            holders > voters.len() / 2,
+            "committed up to {end}, but only {holders} disks of the voters {voters} have it"
         );
         self.committed.extend_from_slice(&node.log[known..at(end)]);
     }

@@ -1,4 +1,5 @@
-//! The faults of the simulation.
+//! The faults in the simulation of the metadata quorum, a test that runs Raft state machines over a
+//! simulated network.
 
 use super::checker::{Node, at, len};
 use super::{Happening, World};
@@ -24,7 +25,8 @@ impl World {
         self.later(10, 5_000, Happening::Restart(id));
     }
 
-    /// Injects a random fault: a crash, network cut, snapshot, resignation or lost disk.
+    /// Injects a random fault, and schedules the next: a crash, network cut, snapshot, resignation
+    /// or lost disk. Sometimes it repairs the network instead.
     pub(super) fn fault(&mut self) {
         if !self.faulty {
             return;
@@ -34,6 +36,7 @@ impl World {
         match self.below(12) {
             0..=2 => self.crash(id),
             3 => {
+                // The leader crashes.
                 let leads = |node: &Node| {
                     matches!(node.machine.as_ref().map(Machine::role), Some(Role::Leader(_)))
                 };
@@ -41,9 +44,11 @@ impl World {
                 leader.into_iter().for_each(|id| self.crash(id));
             }
             4..=5 => {
+                // One link is cut, in one direction.
                 let other = *self.random.one(&ids);
                 self.cut.insert((id, other));
             }
+            // The node is cut off from all others.
             6 => self.cut.extend(ids.iter().flat_map(|other| [(id, *other), (*other, id)])),
             7 => self.take_snapshot(id),
             8 => self.step(id, Event::Resign),

@@ -93,6 +93,8 @@ struct World {
 }
 
 impl World {
+    /// A quorum of three or five nodes that are about to start, with the first fault and proposal
+    /// scheduled. With an odd seed the voters are in the log, and change.
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let count = *random.one(&[3, 3, 5]);
@@ -127,6 +129,7 @@ impl World {
         self.faulty && self.below(100) < percent
     }
 
+    /// Schedules `happening` after `least` milliseconds, and a random time below `spread`.
     fn later(&mut self, least: Millis, spread: Millis, happening: Happening) {
         let time = self.now + least + self.below(spread);
         self.at_time(time, happening);
@@ -158,6 +161,7 @@ impl World {
         self.now = end;
     }
 
+    /// Carries out a scheduled happening whose time has come.
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Request { from, to, request } => self.serve(from, to, request),
@@ -170,6 +174,8 @@ impl World {
             }
             Happening::Synced { node, end, cuts } => {
                 let disk = self.nodes.get_mut(&node).expect("a node");
+                // A sync that began before a crash or a truncation says nothing about the present
+                // log.
                 if disk.machine.is_some() && disk.cuts == cuts {
                     disk.synced = disk.synced.max(end);
                     let end = disk.synced;
@@ -248,7 +254,10 @@ impl World {
         }
     }
 
+    /// Carries out one effect of node `id` on its simulated disk or the network, as the actor
+    /// would, and tells the checker of votes, leaders and commits.
     fn perform_one(&mut self, id: NodeId, effect: Effect) {
+        // The unique value of any record that this effect appends.
         let tag = self.random.next_u64();
         let node = self.nodes.get_mut(&id).expect("a node");
         match effect {
@@ -306,9 +315,12 @@ impl World {
         }
     }
 
+    /// Sends the requests of the election protocol that `effect` of node `id` asks for.
     fn tell_voters(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::RequestVotes { epoch, last, pre_vote, to } => {
+                // Schedule a timeout for each request. It is delivered even if the response has
+                // come before.
                 for voter in &to {
                     let reply = Reply::Voted { epoch, pre_vote, vote: None };
                     let time = self.now + REQUEST_TIMEOUT_MS;
@@ -388,12 +400,14 @@ impl World {
         }
     }
 
+    /// Has node `to` answer a request of node `from`, and sends the response.
     fn serve(&mut self, from: NodeId, to: NodeId, request: Request) {
         let now = self.now;
         let ticket = self.random.next_u64();
         let replica = Some(key(from, self.nodes[&from].directory));
         let node = self.nodes.get_mut(&to).expect("a node");
         let Some(machine) = node.machine.as_mut() else {
+            // The node is down. Only a fetch notices that at once, as a lost connection.
             if let Request::Fetch { id, .. } | Request::Snapshot { id, .. } = request {
                 let reply = Reply::Failed { id, disconnected: true };
                 self.send(to, from, Happening::Reply { from: to, to: from, reply });
@@ -437,7 +451,8 @@ impl World {
         self.send(to, from, Happening::Reply { from: to, to: from, reply });
     }
 
-    /// Delivers a response to the request that it belongs to, or drops it.
+    /// Delivers the response of node `from` to node `to`. The response to a fetch counts only if
+    /// its `id` is that of the fetch under way; a late or repeated one is dropped.
     fn reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
         let node = self.nodes.get_mut(&to).expect("a node");
         let event = match reply {
@@ -456,6 +471,7 @@ impl World {
             }
             Reply::Snapshot { id, snapshot, entries } if id == node.fetch => {
                 node.fetch += 1;
+                // Install the snapshot only if the machine still waits for it.
                 let known = node.machine.as_ref().and_then(|machine| machine.role().known_leader());
                 if known.is_none_or(|leader| leader.snapshot != Some(snapshot)) {
                     return;

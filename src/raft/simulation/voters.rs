@@ -1,4 +1,5 @@
-//! Voters that come, go and lose their disks in the simulation.
+//! Voters that come, go and lose their disks in the simulation of the metadata quorum. A voter's
+//! *key* is its node id and the number of its disk, so a new disk makes a new voter.
 
 use super::checker::{Entry, Node, key};
 use super::{Happening, Request, World};
@@ -49,7 +50,8 @@ impl World {
         }
     }
 
-    /// Has a leader add or remove a voter, possibly itself.
+    /// Has each leader add or remove a random voter, possibly itself, and schedules the next
+    /// change.
     pub(super) fn change_voters(&mut self) {
         if self.faulty {
             let leads = |node: &Node| {
@@ -60,19 +62,21 @@ impl World {
             let ids: Vec<_> = self.nodes.keys().copied().collect();
             for leader in leaders {
                 let id = *self.random.one(&ids);
-                let own = key(id, self.nodes[&id].directory);
+                let present_key = key(id, self.nodes[&id].directory);
                 let voters =
                     self.nodes[&leader].machine.as_ref().expect("the leader is running").voters();
-                let is_whole = |voter: &Voter| {
+                let has_its_disk = |voter: &Voter| {
                     voter.key == key(voter.key.id, self.nodes[&voter.key.id].directory)
                 };
-                if !voters.iter().all(is_whole) {
+                if !voters.iter().all(has_its_disk) {
                     // With one voter lost for good, removing another may leave no majority.
                     continue;
                 }
                 let change = match voters.get(id) {
                     Some(known) => VoterChange::Remove(known.key),
-                    None => VoterChange::Add { voter: voter(own), ack_when_committed: true },
+                    None => {
+                        VoterChange::Add { voter: voter(present_key), ack_when_committed: true }
+                    }
                 };
                 let ticket = self.random.next_u64();
                 self.step(leader, Event::ChangeVoters { ticket, change });
@@ -81,7 +85,9 @@ impl World {
         self.later(100, 1_500, Happening::Change);
     }
 
-    /// Replaces a voter's disk, if the remaining voters are enough to add it again.
+    /// Replaces the disk of node `id` by an empty one, but only if the quorum can survive that:
+    /// nodes join by themselves, there are at least three voters, no voter change is under way, and
+    /// no other disk is lost.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         let committed = &self.checker.committed;
         let voters = committed.iter().rev().find_map(|entry| match &entry.control {
@@ -89,21 +95,24 @@ impl World {
             _ => None,
         });
         let Some(voters) = voters.filter(|voters| self.joins && voters.len() >= 3) else { return };
-        let is_whole = |id: NodeId, node: &Node| {
-            let known = |set: &VoterSet| {
+        let has_its_disk = |id: NodeId, node: &Node| {
+            let lists_disk = |set: &VoterSet| {
                 set.get(id).is_none_or(|voter| voter.key == key(id, node.directory))
             };
-            known(&voters) && known(node.history().voters())
+            lists_disk(&voters) && lists_disk(node.history().voters())
         };
+        // The node knows the committed voters, and is not about to write others.
         let agrees = |node: &Node| {
             let requested = node.machine.as_ref().map(Machine::requested);
             **node.history().voters() == voters && requested.is_none_or(|(due, _)| due.is_none())
         };
         if !self.nodes.values().all(agrees)
-            || !self.nodes.iter().all(|(id, node)| is_whole(*id, node))
+            || !self.nodes.iter().all(|(id, node)| has_its_disk(*id, node))
         {
             return;
         }
+
+        // Raising the counters makes the node ignore syncs and responses from before the loss.
         self.crash(id);
         let node = self.nodes.get_mut(&id).expect("a node");
         let directory = node.directory + 1;
@@ -118,6 +127,8 @@ impl World {
             Effect::AppendVoters { epoch, version, .. } => self.append_voters(id, epoch, version),
             // The controller responds after a random delay.
             Effect::VotersDue => self.later(1, 50, Happening::WriteVoters(id)),
+            // The controller of a removed leader mostly resigns. Otherwise the machine's deadline
+            // must act.
             Effect::RemovedFromVoters if self.below(10) > 0 => {
                 self.later(1, 50, Happening::Resign(id))
             }
@@ -130,10 +141,10 @@ impl World {
                 self.later(1, 50, Happening::Versions { node: id, ticket, versions });
             }
             Effect::Report { to, epoch, report } => {
-                let own = voter(key(id, self.nodes[&id].directory));
+                let entry = voter(key(id, self.nodes[&id].directory));
                 let change = match report {
-                    Report::Update => VoterChange::Update { voter: own, epoch },
-                    Report::Join => VoterChange::Add { voter: own, ack_when_committed: false },
+                    Report::Update => VoterChange::Update { voter: entry, epoch },
+                    Report::Join => VoterChange::Add { voter: entry, ack_when_committed: false },
                     Report::Replace(earlier) => VoterChange::Remove(earlier),
                 };
                 let request = Request::Change(change);

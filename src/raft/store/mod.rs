@@ -89,7 +89,8 @@ pub(crate) const fn snapshot_id(position: OffsetAndEpoch) -> SnapshotId {
 }
 
 impl Store {
-    /// Opens the metadata log in `log_dir` (`metadata.log.dir`), or begins one there.
+    /// Opens the metadata log in `log_dir` (`metadata.log.dir`), or begins one there, and cleans up
+    /// after a crash. Also returns the state that the files hold.
     ///
     /// Errors: `Io`; `Corrupt` for an election state that cannot be read, or a gap between the latest snapshot and the
     /// log.
@@ -106,7 +107,8 @@ impl Store {
             files.create_dir(&dir).map_err(Error::io(dir.display()))?;
         }
 
-        // On a full disk the first commit tries again.
+        // Create the file that notes the committed offset. On a full disk the first commit tries
+        // again.
         let _ = Ledger::create(&*files, &dir);
         // An earlier process may have died between a rename and its sync. No vote or snapshot is read before its name
         // is durable.
@@ -271,8 +273,10 @@ impl Store {
         }
 
         while from < end {
-            let data = self.log.view().read(from, READ_BYTES, true, end)?;
+            let at_least_one_batch = true;
+            let data = self.log.view().read(from, READ_BYTES, at_least_one_batch, end)?;
             for (offset, control) in batch::control(&data.to_vec()?)? {
+                // The first batch may begin before `from`.
                 if offset >= from {
                     history.add(offset, &control);
                 }
@@ -412,7 +416,8 @@ impl Store {
         let mut from = 0;
         if let Some(&id) = usable.filter(|id| **id != SnapshotId::BOOTSTRAP) {
             let bytes = snapshot::read(&*self.files, &self.dir, id)?;
-            loader = Loader::new(snapshot::image(&bytes, id)?.0);
+            let (image, _) = snapshot::image(&bytes, id)?;
+            loader = Loader::new(image);
             from = id.offset;
         }
 
@@ -427,6 +432,8 @@ impl Store {
             from = last + 1;
         }
 
+        // `take` gives nothing while a transaction is open. The loader's image is then the one
+        // before it.
         match end.and_then(|end| loader.take(end)) {
             Some((image, _)) => Ok(image),
             None => Ok(loader.image().clone()),
