@@ -1,6 +1,9 @@
 //! Faults after which replicas would differ unless the brokers prevent it: absences and moves that
 //! outlast `delete.retention.ms`, restarts with five batches under way, and damaged checkpoints.
 //! Also the check that the brokers' own comparison of replicas raises no alarm.
+//!
+//! The compacted topic, `LEDGER`, removes its tombstones after seconds. A replica that misses a
+//! tombstone would keep the deleted key for ever.
 
 use std::path::Path;
 use std::time::Duration;
@@ -21,48 +24,59 @@ const LONG_ABSENCE: Duration = Duration::from_secs(25);
 /// How long a change of the cluster may take while there are no faults.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
 
+/// What happens while a node is absent for longer than tombstones are kept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    /// The node runs on, in sync, and afterwards gets its old disks back. No leader then knows what
+    /// it has missed.
+    OldDisksReturn,
+    /// The node stays down, and the other nodes restart before it returns.
+    OthersRestart,
+    /// The node just stays down.
+    Plain,
+}
+
 impl World {
-    /// Stops a node for longer than tombstones are kept. One of three variants follows:
-    ///
-    /// 0. The node runs on, in sync, and afterwards gets its old disks back. No leader then knows
-    ///    what it has missed.
-    /// 1. The node stays down, and the other nodes restart before it returns.
-    /// 2. The node just stays down.
+    /// Makes a node miss records for longer than tombstones are kept, in one of the ways of
+    /// [`Absence`]. Afterwards its replica of the compacted topic is checked.
     pub(super) async fn stay_away(&mut self) {
         let Some(node) = self.choose_for_power_failure().await else { return };
         self.event_log.count(Event::LongAbsence, 1);
-        let variant = self.random.below(3);
+        let absence =
+            [Absence::OldDisksReturn, Absence::OthersRestart, Absence::Plain][self.random.below(3)];
 
         self.stop_node(node).await;
         let old_disks = self.machines[node].files().after_kill();
-        if variant == 0 {
+        if absence == Absence::OldDisksReturn {
             self.start(node);
         }
         self.run_for(LONG_ABSENCE).await;
 
-        if variant == 0
+        // Old disks lose records, which is fair only if other nodes have all of them.
+        if absence == Absence::OldDisksReturn
             && self.is_fully_in_sync()
-            && self.may_lose(node)
-            && !self.machines[node].is_sole_keeper()
+            && self.may_lose_records(node)
+            && !self.machines[node].has_unreplicated_topic()
         {
             self.event_log.note(format!("node {} gets its old logs back", self.machines[node].id));
             self.mark_losing_records(node);
             self.machines[node].put_back_logs(&self.network, &old_disks);
-        } else if variant == 1 {
+        } else if absence == Absence::OthersRestart {
             for other in (0..self.machines.len()).filter(|other| *other != node) {
                 self.stop_node(other).await;
                 self.start(other);
             }
         }
 
-        self.machines[node].is_audit_due = true;
+        self.machines[node].needs_compaction_check = true;
         self.recover_fully().await;
     }
 
     /// Copies a replica of the compacted topic, to a broker or to another disk, more slowly than
     /// tombstones are removed. A node may restart meanwhile, which can change the leader.
     pub(super) async fn move_slowly(&mut self) {
-        // The healer would choose other brokers for the topic.
+        // Not with racks: there the healer, which reassigns replicas automatically, would choose
+        // other brokers for the topic.
         if self.site.features.racks
             || !self.recover_fully().await
             || self.node_with_damage.is_some()
@@ -77,6 +91,7 @@ impl World {
         let between_disks = self.site.features.directories && self.random.below(2) == 0;
         self.event_log.note(format!("node {id} copies {tp} slowly"));
 
+        // At 20 bytes a second, the copy falls behind the compaction.
         throttle(&mut client, "20").await;
         if between_disks {
             let disk = *self.random.one(&DISKS);
@@ -96,8 +111,9 @@ impl World {
             self.start(restarted);
         }
 
+        // Let the copy finish, and have the copied replica checked.
         throttle(&mut client, "500000").await;
-        self.machines[node].is_audit_due = true;
+        self.machines[node].needs_compaction_check = true;
         self.recover_fully().await;
     }
 
@@ -173,22 +189,24 @@ impl World {
             }
             let damaged = node.replicas().all().into_iter().find(|replica| replica.has_damage());
             if let Some(replica) = damaged
-                && !machine.has_rotted
+                && !machine.has_flipped_bit
                 && !machine.has_bad_disk
             {
-                self.event_log
-                    .report(format!("node {} takes {} for damaged", machine.id, replica.name));
+                self.event_log.report_violation(format!(
+                    "node {} takes {} for damaged",
+                    machine.id, replica.name
+                ));
             }
         }
     }
 
     /// Reports a difference between replicas, unless it is damage that the simulation has caused.
     fn check_difference(&self, tp: &TopicPartition, difference: &Difference) {
-        let has_rotted = |id: &NodeId| {
-            self.machines.iter().any(|machine| machine.id == *id && machine.has_rotted)
+        let has_flipped_bit = |id: &NodeId| {
+            self.machines.iter().any(|machine| machine.id == *id && machine.has_flipped_bit)
         };
-        if difference.kind != Kind::Damage || !difference.groups[0].iter().all(has_rotted) {
-            self.event_log.report(format!("the replicas of {tp} differ: {difference}"));
+        if difference.kind != Kind::Damage || !difference.groups[0].iter().all(has_flipped_bit) {
+            self.event_log.report_violation(format!("the replicas of {tp} differ: {difference}"));
         }
     }
 

@@ -39,10 +39,12 @@ impl World {
     /// the old one (KIP-903).
     pub(super) async fn restart_joining(&mut self) {
         let node = self.random.below(self.machines.len());
-        if !self.recover_fully().await || !self.may_die(node) || !self.may_lose(node) {
+        // Skip the fault if it could destroy the last replica of a record.
+        if !self.recover_fully().await || !self.may_die(node) || !self.may_lose_records(node) {
             return;
         }
 
+        // Take the node out of the in-sync sets, so that its leaders will propose it again.
         self.event_log.note(format!("node {} restarts as it joins", self.machines[node].id));
         self.machines[node].kill(&self.network);
         self.run_for(AWAY).await;
@@ -131,7 +133,7 @@ impl World {
         if !self.recover_fully().await {
             return;
         }
-        self.pause(3_000).await;
+        self.pause_up_to(3_000).await;
         let mut tps = topics::shared_partitions(&self.site);
         tps.push(TopicPartition::new("__share_group_state", 0));
         let tp = self.random.one(&tps);
@@ -144,7 +146,7 @@ impl World {
             return self.isolate(node);
         }
         self.die(node);
-        self.pause(1_000).await;
+        self.pause_up_to(1_000).await;
         self.start(node);
     }
 
@@ -158,9 +160,9 @@ impl World {
         }
     }
 
-    /// Kills the leader of the metadata quorum, and then all nodes at the moment when another has
-    /// won the election. The winner comes back last, so the others must remember its epoch by
-    /// themselves.
+    /// Checks that nodes remember the quorum's epoch. Kills the leader of the metadata quorum, and
+    /// then all nodes at the moment when another has won the election. The winner comes back last,
+    /// so the others must remember its epoch by themselves.
     pub(super) async fn kill_electorate(&mut self) {
         let may_all_die = (0..self.machines.len()).all(|node| self.may_die(node));
         let Some(leader) = self.quorum_leader() else { return };
@@ -169,6 +171,7 @@ impl World {
         }
 
         self.event_log.note(format!("node {} leads, and dies", self.machines[leader].id));
+        // On slow links, the winner cannot announce itself before the moment is caught.
         self.slow_all_links();
         self.machines[leader].kill(&self.network);
         let Some(winner) = self.wait_for(Self::quorum_leader).await else {
@@ -177,6 +180,7 @@ impl World {
 
         self.event_log
             .note(format!("node {} has won the election, and all die", self.machines[winner].id));
+        // The check notes each node's epoch, with which the epochs after the restart are compared.
         self.check_invariants();
         for machine in &mut self.machines {
             machine.kill(&self.network);

@@ -14,6 +14,8 @@ use vltava_protocol::types::{Offset, TopicPartition};
 const COMPACTION_MAX: Duration = Duration::from_secs(15);
 /// The most bytes that are read from a log at once.
 const READ_BYTES: usize = 1 << 20;
+/// A read returns its first batch even if that is larger than `READ_BYTES`.
+const AT_LEAST_ONE_BATCH: bool = true;
 
 impl World {
     /// A node loses its power in one of the file operations that write compacted segments or swap
@@ -31,7 +33,7 @@ impl World {
         if self.take_power_or_kill(node) {
             self.event_log.count(Event::PowerFailureInCompaction, 1);
         }
-        self.pause(1_000).await;
+        self.pause_up_to(1_000).await;
         self.start(node);
     }
 
@@ -52,22 +54,26 @@ impl World {
         if self.take_power_or_kill(node) {
             self.event_log.count(Event::PowerFailureAfterCleanStart, 1);
         }
-        self.pause(1_000).await;
+        self.pause_up_to(1_000).await;
         self.start(node);
     }
 
     /// Ends the present faults, and chooses a node that may lose records.
     pub(super) async fn choose_for_power_failure(&mut self) -> Option<usize> {
         let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.machines.len()));
-        (self.recover_fully().await && self.may_die(node) && self.may_lose(node)).then_some(node)
+        (self.recover_fully().await && self.may_die(node) && self.may_lose_records(node))
+            .then_some(node)
     }
 
-    /// Checks the compacted topic's records on each node that awaits a check, as soon as its replica is in sync.
-    pub(super) fn audit(&mut self) {
+    /// Checks the records of the compacted topic on each node that is marked for that, because it
+    /// has died or been away. A node stays marked until its replica is in sync and can be read.
+    pub(super) fn check_compacted_replicas(&mut self) {
         let tp = TopicPartition::new(LEDGER, 0);
-        for machine in self.machines.iter_mut().filter(|machine| machine.is_audit_due) {
+        for machine in self.machines.iter_mut().filter(|machine| machine.needs_compaction_check) {
             let Some(node) = &machine.node else { continue };
             let image = node.image();
+            // The node's metadata must know its present process, or "in sync" would be about an
+            // earlier one.
             let incarnation = image.cluster.broker(machine.id).map(|broker| broker.incarnation_id);
             let is_in_sync = incarnation == Some(node.incarnation_id())
                 && image
@@ -83,10 +89,12 @@ impl World {
             let end = view.last_stable_offset();
             // Read errors are skipped: they are faults that the simulation has injected.
             let Some(records) = committed_records(&view, end) else { continue };
-            machine.is_audit_due = false;
+            machine.needs_compaction_check = false;
             self.event_log.count(Event::Audit, 1);
             let reader = format!("node {}", machine.id);
             let mut ledger = self.shared.ledger.borrow_mut();
+            // Without open transactions or uncommitted records, the stricter check of a whole log
+            // applies.
             if end == view.log_end_offset() {
                 ledger.check_whole(&reader, end, &records);
             } else {
@@ -105,7 +113,7 @@ pub(super) fn committed_records(
     let mut records = Vec::new();
     let mut from = view.log_start_offset();
     while from < end {
-        let data = view.read(from, READ_BYTES, true, end).ok()?;
+        let data = view.read(from, READ_BYTES, AT_LEAST_ONE_BATCH, end).ok()?;
         let aborted = data
             .aborted_transactions(from)
             .ok()?

@@ -78,26 +78,31 @@ impl Deliveries {
         self.partition(&fetch.tp).unanswered += 1;
     }
 
-    /// Records that a fetch has delivered a record, with its delivery count.
+    /// Records that `fetch` has delivered the record at `offset` with the delivery count `count`,
+    /// and checks that this delivery was allowed.
     pub(super) fn deliver(&mut self, fetch: &Fetch, offset: Offset, count: i16) {
         let Fetch { tp, node, sent, unanswered } = fetch;
         self.event_log.count(if count > 1 { Event::Redelivery } else { Event::Delivery }, 1);
-        self.event_log.count(Event::LastDelivery, usize::from(count == LIMIT));
+        self.event_log.count_if(Event::LastDelivery, count == LIMIT);
         if !(1..=LIMIT).contains(&count) {
-            self.event_log.report(format!("{tp}@{offset} has the delivery count {count}"));
+            self.event_log
+                .report_violation(format!("{tp}@{offset} has the delivery count {count}"));
         }
 
         let partition = self.partition(tp);
         if count == 1 {
             partition.first_deliveries.entry(offset).or_insert(*unanswered);
         }
+        // Stored relative to the unanswered fetches so far. Adding their number at a later time
+        // then gives the most deliveries that the record can have had by then.
         let deliveries = i64::from(count) - unanswered;
         let new = Record { deliveries, may_be_done: false, accepted: None };
         let record = partition.records.entry(offset).or_insert(new);
         record.deliveries = record.deliveries.max(deliveries);
 
         // A record must not be delivered by a fetch that was sent after its acceptance was
-        // confirmed.
+        // confirmed. Another node may be a replaced leader, which is allowed to; `check` decides
+        // that later.
         match record.accepted.filter(|(_, confirmed)| confirmed < sent) {
             Some((confirmer, _)) if confirmer == *node => self.report_redelivery(tp, offset, *node),
             Some(_) => self.suspects.push((tp.clone(), offset, *node)),
@@ -156,7 +161,8 @@ impl Deliveries {
     }
 
     fn report_redelivery(&self, tp: &TopicPartition, offset: Offset, node: NodeId) {
-        self.event_log
-            .report(format!("{tp}@{offset} was accepted, and node {node} delivers it again"));
+        self.event_log.report_violation(format!(
+            "{tp}@{offset} was accepted, and node {node} delivers it again"
+        ));
     }
 }

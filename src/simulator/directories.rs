@@ -30,7 +30,7 @@ impl World {
             self.event_log.count(Event::MoveWithoutController, 1);
         }
 
-        self.pause(4_000).await;
+        self.pause_up_to(4_000).await;
         self.die(node);
         self.network.repair();
         self.return_after_moves(node, target_disk).await;
@@ -62,11 +62,11 @@ impl World {
     /// Chooses a node that may die, a target disk, and the node's replicas. The node with the only replica of a topic
     /// is preferred, because no other replica can hide its mistakes.
     fn choose_moves(&mut self) -> Option<(usize, &'static str, Vec<TopicPartition>)> {
-        let sole_keeper = self
+        let unreplicated_node = self
             .machines
             .iter()
-            .position(|machine| machine.is_sole_keeper() && machine.node.is_some());
-        let node = match sole_keeper {
+            .position(|machine| machine.has_unreplicated_topic() && machine.node.is_some());
+        let node = match unreplicated_node {
             Some(node) if self.random.below(2) == 0 => node,
             _ => self.pick_running()?,
         };
@@ -87,7 +87,7 @@ impl World {
 
     /// Restarts a node, usually with one disk missing: preferably the one that its replicas have moved `to`.
     async fn return_after_moves(&mut self, node: usize, to: &'static str) {
-        self.pause(1_000).await;
+        self.pause_up_to(1_000).await;
         match self.random.below(3) {
             0 => self.take_disk(node, to),
             1 => self.take_any_disk(node),

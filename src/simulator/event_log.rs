@@ -68,7 +68,7 @@ impl EventLog {
             panic::set_hook(Box::new(move |info| {
                 let here = HERE.try_with(|here| here.borrow().clone()).ok().flatten();
                 match here {
-                    Some(event_log) => event_log.report(format!("a panic: {info}")),
+                    Some(event_log) => event_log.report_violation(format!("a panic: {info}")),
                     None => previous_hook(info),
                 }
             }));
@@ -90,7 +90,7 @@ impl EventLog {
     }
 
     /// Notes a violated invariant.
-    pub(super) fn report(&self, text: impl Display) {
+    pub(super) fn report_violation(&self, text: impl Display) {
         let mut state = self.state.lock();
         let line = state.dated(&format!("{}{text}", self.prefix));
         if state.findings.len() < FINDINGS_MAX && !state.findings.contains(&line) {
@@ -104,6 +104,11 @@ impl EventLog {
     /// Counts an event so many times.
     pub(super) fn count(&self, event: Event, times: usize) {
         self.state.lock().counts.count(event, times as u64);
+    }
+
+    /// Counts an event once if it `has_happened`.
+    pub(super) fn count_if(&self, event: Event, has_happened: bool) {
+        self.count(event, usize::from(has_happened));
     }
 
     /// The events so far.

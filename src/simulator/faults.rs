@@ -17,15 +17,18 @@ use crate::course::Step;
 use crate::home::{METADATA, Machine, Voters};
 use crate::world::World;
 use vltava_log::files::memory::Call;
+use vltava_metadata::Image;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_network::transport::memory::Link;
 use vltava_node::embedded::Node;
 use vltava_protocol::types::NodeId;
 
 impl World {
-    /// Carries out one step of the run.
+    /// Carries out one step of the run, which injects or repairs a fault, and then lets a moment
+    /// pass. A fault that would not be fair now does nothing.
     pub(super) async fn step(&mut self, step: Step) {
         match step {
+            // The steps that need no optional feature.
             Step::Wait => self.wait([100, 1_000, 3_000, 10_000]).await,
             Step::Idle => self.wait([20_000, 60_000]).await,
             Step::CrashInWrite => self.crash_in_write().await,
@@ -49,28 +52,40 @@ impl World {
             Step::SetClock => self.set_clock(),
             Step::RestartWithBatchesUnderWay => self.restart_with_batches_under_way().await,
             Step::DamageCheckpoints => self.damage_checkpoints(),
+
+            // With a compacted topic, and with a share group.
             Step::StayAway => self.stay_away().await,
             Step::MoveSlowly => self.move_slowly().await,
             Step::FailShareLeader => self.fail_share_leader().await,
+
+            // With several log directories.
             Step::MoveWithoutController => self.move_without_controller().await,
             Step::DieInMove => self.die_in_move().await,
             Step::KillDisk => self.kill_disk(),
             Step::StartWithoutDisk => self.start_without_disk().await,
             Step::ReturnDisks => self.return_disks().await,
+
+            // Power failures for a compacted topic.
             Step::LosePowerInCompaction => self.lose_power_in_compaction().await,
             Step::LosePowerAfterCleanStart => self.lose_power_after_clean_start().await,
+
+            // With an object store.
             Step::InjectStoreFault => self.inject_store_fault(),
             Step::LoseObject => self.lose_object().await,
+
+            // An operator's backups, and copies of disks.
             Step::BackUp => self.back_up(),
             Step::BackUpSlowly => self.back_up_slowly().await,
             Step::CopyDisks => self.copy_disks().await,
             Step::RunOldCluster => self.run_old_cluster().await,
             Step::StartFromOldDisks => self.start_from_old_disks().await,
+
+            // With racks and the healer, which reassigns replicas automatically.
             Step::TurnHealerOn => self.turn_healer_on(),
             Step::AddBroker => self.add_broker().await,
             Step::LoseBroker => self.lose_broker().await,
         }
-        self.pause(300).await;
+        self.pause_up_to(300).await;
     }
 
     async fn wait<const N: usize>(&mut self, choices_ms: [u64; N]) {
@@ -133,7 +148,7 @@ impl World {
         files.crash_at(files.changes() + changes);
         self.machines[node].has_bad_disk = true;
         self.run_for(Duration::from_secs(2)).await;
-        self.event_log.count(Event::CrashInWrite, usize::from(files.has_crashed()));
+        self.event_log.count_if(Event::CrashInWrite, files.has_crashed());
         self.die(node);
         self.return_soon(node).await;
     }
@@ -154,7 +169,7 @@ impl World {
 
     /// Cuts the power of a node that may die, if that is fair, and returns true. Otherwise kills it.
     pub(super) fn take_power_or_kill(&mut self, node: usize) -> bool {
-        let is_fair = self.site.is_durable || self.may_lose(node);
+        let is_fair = self.site.is_durable || self.may_lose_records(node);
         if is_fair {
             self.take_power(node);
         } else {
@@ -166,7 +181,7 @@ impl World {
     /// Sometimes restarts the node quickly, before the others have noticed its absence.
     async fn return_soon(&mut self, node: usize) {
         if self.random.below(3) == 0 {
-            self.pause(1_000).await;
+            self.pause_up_to(1_000).await;
             self.start(node);
         }
     }
@@ -181,7 +196,7 @@ impl World {
     }
 
     /// Whether it is safe to let a node lose records, without destroying their last replica.
-    pub(super) fn may_lose(&self, node: usize) -> bool {
+    pub(super) fn may_lose_records(&self, node: usize) -> bool {
         if self.site.features.single_node {
             return false;
         }
@@ -225,7 +240,7 @@ impl World {
             return;
         }
 
-        if self.site.is_durable || self.may_lose(node) {
+        if self.site.is_durable || self.may_lose_records(node) {
             self.take_power(node);
             self.return_soon(node).await;
         }
@@ -244,7 +259,9 @@ impl World {
     /// A node gets new disks, or one new disk if it has several.
     fn wipe(&mut self) {
         let Some(node) = self.pick_running() else { return };
-        if !self.is_fully_in_sync() || !self.may_lose(node) || self.machines[node].is_sole_keeper()
+        if !self.is_fully_in_sync()
+            || !self.may_lose_records(node)
+            || self.machines[node].has_unreplicated_topic()
         {
             return;
         }
@@ -270,7 +287,7 @@ impl World {
     /// all its records are read, so that the node repairs them.
     async fn corrupt_segment(&mut self) {
         let Some(node) = self.pick_running() else { return };
-        if !self.is_fully_in_sync() || !self.may_lose(node) {
+        if !self.is_fully_in_sync() || !self.may_lose_records(node) {
             return;
         }
 
@@ -280,7 +297,7 @@ impl World {
             let id = self.machines[node].id;
             self.event_log.note(format!("node {id} restarts, with a damaged {}", path.display()));
             self.node_with_damage = Some(node);
-            self.machines[node].has_rotted = true;
+            self.machines[node].has_flipped_bit = true;
         }
 
         self.start(node);
@@ -312,27 +329,26 @@ impl World {
     /// is changing no in-sync set itself.
     fn is_healthy(&self, node: &Node) -> bool {
         let image = node.image();
-        let is_alive = |machine: &Machine| {
-            let broker = image.cluster.broker(machine.id).filter(|broker| broker.is_active());
-            let incarnation = machine.node.as_ref().map(Node::incarnation_id);
-            broker.is_some_and(|broker| Some(broker.incarnation_id) == incarnation)
-        };
-        let is_in_sync = |partition: &PartitionRegistration| {
-            partition.leader().is_some()
-                && !partition.is_reassigning()
-                && partition.isr.len() == partition.replicas.len()
-                && partition.replicas.iter().all(|id| self.node_with(Some(*id)).is_some())
-        };
-
-        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let voters = node.quorum().voters();
-        let votes = |machine: &Machine| {
-            voters.get(machine.id).is_some() && machine.role() != Some("observer")
-        };
-        self.machines.iter().all(|machine| is_alive(machine) || !machine.is_broker())
-            && self.machines.iter().all(|machine| votes(machine) || !machine.is_controller())
-            && partitions.all(|(_, partition)| is_in_sync(partition))
+        let mut brokers = self.machines.iter().filter(|machine| machine.is_broker());
+        let mut controllers = self.machines.iter().filter(|machine| machine.is_controller());
+        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+
+        brokers.all(|machine| is_active_in(&image, machine))
+            && controllers.all(|machine| {
+                voters.get(machine.id).is_some() && machine.role() != Some("observer")
+            })
+            && partitions.all(|(_, partition)| self.is_partition_in_sync(partition))
             && node.replicas().all().iter().all(|replica| replica.proposal().is_none())
+    }
+
+    /// Whether a partition has a leader, is not moving, and has all its replicas in sync on
+    /// machines that still exist.
+    fn is_partition_in_sync(&self, partition: &PartitionRegistration) -> bool {
+        partition.leader().is_some()
+            && !partition.is_reassigning()
+            && partition.isr.len() == partition.replicas.len()
+            && partition.replicas.iter().all(|id| self.node_with(Some(*id)).is_some())
     }
 
     /// Cuts one or all network links of a node, one-way or both ways. Clients may be cut off from it too.
@@ -350,15 +366,18 @@ impl World {
             others.push(self.site.ip_of(CLIENTS));
         }
 
-        let direction = self.random.below(3);
-        let names = ["all it sends", "all it receives", "everything"];
-        self.event_log.note(format!("node {id} loses {} with {others:?}", names[direction]));
+        let (lost, cuts_outgoing, cuts_incoming) = [
+            ("all it sends", true, false),
+            ("all it receives", false, true),
+            ("everything", true, true),
+        ][self.random.below(3)];
+        self.event_log.note(format!("node {id} loses {lost} with {others:?}"));
         let cut = Link { is_cut: true, ..Link::default() };
         for other in others {
-            if direction != 1 {
+            if cuts_outgoing {
                 self.network.set_link(here, other, cut);
             }
-            if direction != 0 {
+            if cuts_incoming {
                 self.network.set_link(other, here, cut);
             }
         }
@@ -408,4 +427,11 @@ impl World {
             .note(format!("the clock of node {} is set by {by_ms} ms", self.machines[node].id));
         self.machines[node].clock.set_by(by_ms);
     }
+}
+
+/// Whether `image` shows the present process of `machine` as an active broker.
+fn is_active_in(image: &Image, machine: &Machine) -> bool {
+    let broker = image.cluster.broker(machine.id).filter(|broker| broker.is_active());
+    let incarnation = machine.node.as_ref().map(Node::incarnation_id);
+    broker.is_some_and(|broker| Some(broker.incarnation_id) == incarnation)
 }

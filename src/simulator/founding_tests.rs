@@ -167,7 +167,8 @@ impl Run {
             self.led.extend(led.map(|(id, _)| id));
         }
         if ids.len() > 1 || (!self.is_reckless && self.led.len() > 1) {
-            self.event_log.report(format!("two clusters: {ids:?} on disks, {:?} led", self.led));
+            self.event_log
+                .report_violation(format!("two clusters: {ids:?} on disks, {:?} led", self.led));
         }
         if self.wiped.is_some() && self.is_complete() {
             self.wiped = None;
@@ -251,7 +252,8 @@ fn empty_nodes_never_begin_two_clusters() {
             if run.is_reckless {
                 run.run_for(3_000, |_| false).await;
             } else if !run.run_for(60_000, Run::is_complete).await {
-                run.event_log.report("the nodes do not become one cluster with all voters");
+                run.event_log
+                    .report_violation("the nodes do not become one cluster with all voters");
             }
         });
         assert!(outcome.is_ok(), "{}", outcome.err().as_ref().map(text).unwrap_or_default());

@@ -15,9 +15,10 @@ const SUCCESSES: u64 = 2;
 
 impl World {
     /// Ends all faults, and waits until all replicas are in sync and every client has succeeded
-    /// again.
+    /// again. Reports a violation if that takes too long, or if a node needs more than one restart.
     pub(super) async fn heal(&mut self) {
         self.event_log.note("all faults end");
+        // From now on no member of a consumer group stalls, leaves or crashes.
         self.shared.groups.borrow_mut().is_calm = true;
         self.network.repair();
         self.machines.iter().for_each(Machine::repair_disks);
@@ -26,6 +27,7 @@ impl World {
             machine.set_dead_disk(None);
         }
 
+        // The number of successful operations of each client so far.
         let before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;
         let mut started = BTreeSet::new();
@@ -36,10 +38,12 @@ impl World {
                     self.stop_node(node).await;
                 }
                 if self.machines[node].node.is_none() {
-                    if !started.insert(node) {
+                    let is_first_start = started.insert(node);
+                    if !is_first_start {
                         let id = self.machines[node].id;
-                        self.event_log
-                            .report(format!("node {id} needs a second restart after all faults"));
+                        self.event_log.report_violation(format!(
+                            "node {id} needs a second restart after all faults"
+                        ));
                     }
                     self.start(node);
                 }
@@ -69,18 +73,21 @@ impl World {
     fn report_unhealed(&self, unserved: &[&str]) {
         let seconds = HEALING_MAX.as_secs();
         if !unserved.is_empty() {
-            self.event_log
-                .report(format!("{unserved:?} are not served {seconds} s after all faults"));
+            self.event_log.report_violation(format!(
+                "{unserved:?} are not served {seconds} s after all faults"
+            ));
         }
         if self.is_fully_in_sync() {
             return;
         }
-        self.event_log
-            .report(format!("replicas or voters are missing {seconds} s after all faults"));
+        self.event_log.report_violation(format!(
+            "replicas or voters are missing {seconds} s after all faults"
+        ));
         self.describe();
     }
 
-    /// Notes each node's view of the quorum, and of the brokers and partitions that are not healthy.
+    /// Logs each node's view of the quorum, and of the brokers and partitions that are not healthy,
+    /// to help in understanding a violation.
     pub(super) fn describe(&self) {
         for machine in &self.machines {
             let Some(node) = &machine.node else { continue };

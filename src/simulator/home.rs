@@ -1,4 +1,6 @@
-//! One node's machine: its files and its clock, which outlive the process, and the process if it runs.
+//! One simulated node's machine: its files and its clock, which outlive the process, and the
+//! process if it runs. A [`Site`] is the configuration that all machines of a simulated cluster
+//! share.
 
 use std::cell::Cell;
 use std::fmt;
@@ -75,7 +77,7 @@ pub(super) struct Site {
     quirks: Quirks,
     pub(super) features: Features,
     /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
-    pub(super) sole_keeper: Option<NodeId>,
+    pub(super) unreplicated_node: Option<NodeId>,
     /// Further settings of the cluster's nodes, such as their default retention.
     pub(super) defaults: Vec<(&'static str, &'static str)>,
 }
@@ -92,7 +94,8 @@ impl fmt::Display for Site {
 }
 
 impl Site {
-    /// Draws the kind of a cluster that is not formatted yet.
+    /// Draws the configuration of a new cluster with these `features`. `subnet` tells its addresses
+    /// from those of another cluster in the same network.
     pub(super) fn new(random: &mut Random, features: Features, subnet: u8) -> Self {
         let voters = [Voters::Fixed, Voters::Removed, Voters::Replaced][random.below(3)];
         // The only voter cannot be removed.
@@ -117,6 +120,7 @@ impl Site {
             // cleanly.
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
+            // No node, every node, or a random set of nodes has its leaders stream records to it.
             streaming: [0, usize::MAX, random.below(256)][random.below(3)],
             quirks: Quirks {
                 has_links: random.below(4) > 0,
@@ -124,7 +128,9 @@ impl Site {
                 leaves_stale_bytes: random.below(3) == 0,
             },
             features,
-            sole_keeper: features.directories.then(|| 1 + random.below(NODES as usize) as NodeId),
+            unreplicated_node: features
+                .directories
+                .then(|| 1 + random.below(NODES as usize) as NodeId),
             defaults: vec![("log.retention.ms", "-1")],
         }
     }
@@ -167,16 +173,16 @@ pub(super) struct Machine {
     files: MemoryFiles,
     /// The remote storage, with the faults that it has for this machine.
     store: Memory,
-    /// Whether a disk error has hit the current process, or is planted for it.
+    /// Whether a disk error has hit the current process, or is set up to hit it.
     pub(super) has_bad_disk: bool,
     /// Whether a bit of its records was ever flipped.
-    pub(super) has_rotted: bool,
+    pub(super) has_flipped_bit: bool,
     /// The log directory whose disk fails at everything, also for later processes.
     dead_disk: Option<&'static str>,
     /// Whether a disk hangs or is slow for the present process.
     has_disk_fault: Cell<bool>,
     /// Whether this node's process has died since its replica of the compacted topic was last checked.
-    pub(super) is_audit_due: bool,
+    pub(super) needs_compaction_check: bool,
     /// The node's process, while it runs.
     pub(super) node: Option<Node>,
 }
@@ -195,10 +201,10 @@ impl Machine {
             files,
             store: store.apart(),
             has_bad_disk: false,
-            has_rotted: false,
+            has_flipped_bit: false,
             dead_disk: None,
             has_disk_fault: Cell::new(false),
-            is_audit_due: false,
+            needs_compaction_check: false,
             node: None,
         };
         machine.format(machine.initial_voters());
@@ -309,7 +315,7 @@ impl Machine {
     fn end(&mut self, surviving: MemoryFiles) {
         self.files.crash_at(self.files.changes());
         self.files = surviving;
-        self.is_audit_due = true;
+        self.needs_compaction_check = true;
         if let Some(node) = self.node.take() {
             drop(task::spawn(node.abandon()));
         }
@@ -339,8 +345,8 @@ impl Machine {
     }
 
     /// Whether this node has the only replica of a topic.
-    pub(super) fn is_sole_keeper(&self) -> bool {
-        self.site.sole_keeper == Some(self.id)
+    pub(super) fn has_unreplicated_topic(&self) -> bool {
+        self.site.unreplicated_node == Some(self.id)
     }
 
     pub(super) fn is_controller(&self) -> bool {
@@ -387,6 +393,8 @@ impl Machine {
         let bytes = self.files.read(&path).ok()?;
         let sizes: Vec<_> =
             split(&bytes).filter_map(Result::ok).map(|batch| batch.bytes().len()).collect();
+        // Choose a batch, and then a byte that the batch's checksum covers, so that the damage can
+        // be noticed.
         let index = random.below(sizes.len().max(1));
         let size = sizes.get(index).filter(|size| **size > UNCHECKED_BYTES)?;
         let byte = sizes[..index].iter().sum::<usize>()
@@ -458,7 +466,8 @@ impl Machine {
     }
 }
 
-/// The configuration of node `id`.
+/// The configuration of node `id` in the cluster `site`: its roles and addresses, the common
+/// settings, and those of the cluster's features.
 fn config(id: NodeId, site: &Site) -> Config {
     let ip = site.ip_of(id);
     let is_controller = site.features.controllers().contains(&id);
@@ -471,19 +480,17 @@ fn config(id: NodeId, site: &Site) -> Config {
     };
 
     let is_dynamic = site.voters != Voters::Fixed;
-    let controller = |id| {
-        if is_dynamic {
-            format!("{}:9093", site.ip_of(id))
-        } else {
-            format!("{id}@{}:9093", site.ip_of(id))
-        }
-    };
-    let controllers = site.features.controllers().map(controller).collect::<Vec<_>>().join(",");
+    let controllers = controller_list(site, is_dynamic);
     let quorum_key =
         if is_dynamic { "controller.quorum.bootstrap.servers" } else { "controller.quorum.voters" };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
-    let stream_min_ms = if site.streaming >> (id % 8) & 1 == 1 { "0" } else { "-1" };
+    // Followers always have records streamed to them with 0, and never with -1.
+    let is_streaming = site.streaming & (1 << (id % 8)) != 0;
+    let stream_min_ms = if is_streaming { "0" } else { "-1" };
     let auto_join = if is_dynamic && is_controller { "true" } else { "false" };
+
+    // With racks the healer may run, which replaces brokers that are gone by reassigning their
+    // replicas.
     let gone_ms = HEALER_GONE.as_millis().to_string();
     let with_racks = [
         ("broker.rack", rack_of(id)),
@@ -532,6 +539,22 @@ fn config(id: NodeId, site: &Site) -> Config {
         }
     }
     Config::from_map(settings).expect("the settings of a simulated node are valid")
+}
+
+/// The addresses of the controllers. Those of a fixed quorum have the node ids too.
+fn controller_list(site: &Site, is_dynamic: bool) -> String {
+    let addresses: Vec<_> = site
+        .features
+        .controllers()
+        .map(|id| {
+            if is_dynamic {
+                format!("{}:9093", site.ip_of(id))
+            } else {
+                format!("{id}@{}:9093", site.ip_of(id))
+            }
+        })
+        .collect();
+    addresses.join(",")
 }
 
 /// The settings that all nodes of all clusters have.

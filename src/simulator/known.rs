@@ -35,7 +35,7 @@ impl KnownRecords {
     }
 
     /// Records that a client is about to commit a transaction with this value.
-    pub(super) fn decide(&mut self, value: &str) {
+    pub(super) fn expect_commit(&mut self, value: &str) {
         self.decided.insert(value.to_owned());
     }
 
@@ -49,7 +49,8 @@ impl KnownRecords {
         how: &str,
     ) {
         if tp.topic == OUTPUT && !self.decided.contains(value) {
-            self.event_log.report(format!("{tp}: {value} was {how}, and nobody has committed it"));
+            self.event_log
+                .report_violation(format!("{tp}: {value} was {how}, and nobody has committed it"));
         }
         self.learn(tp, offset, value, how);
     }
@@ -61,8 +62,9 @@ impl KnownRecords {
         match records.by_offset.entry(offset) {
             Entry::Occupied(known) if known.get() != value => {
                 let known = known.get();
-                self.event_log
-                    .report(format!("{tp}@{offset} was {known}, and is {value} as {how}"));
+                self.event_log.report_violation(format!(
+                    "{tp}@{offset} was {known}, and is {value} as {how}"
+                ));
             }
             Entry::Occupied(_) => return,
             Entry::Vacant(slot) => {
@@ -73,7 +75,8 @@ impl KnownRecords {
         if let Some(other) = records.offsets.insert(value.to_owned(), offset)
             && other != offset
         {
-            self.event_log.report(format!("{tp} has {value} at {other} and at {offset}, as {how}"));
+            self.event_log
+                .report_violation(format!("{tp} has {value} at {other} and at {offset}, as {how}"));
         }
     }
 
@@ -86,7 +89,7 @@ impl KnownRecords {
             .range(records.deleted..)
             .find(|(offset, _)| !found.contains_key(offset) && !records.excused.contains(offset));
         if let Some((offset, value)) = lost {
-            self.event_log.report(format!("{tp}@{offset}: {value} is lost"));
+            self.event_log.report_violation(format!("{tp}@{offset}: {value} is lost"));
         }
 
         // A producer numbers its records, and sends one batch after the other.
@@ -94,11 +97,13 @@ impl KnownRecords {
         for (offset, value) in found {
             let (name, number) = value.split_once('/').unwrap_or_default();
             let Ok(number) = number.parse::<u64>() else {
-                self.event_log.report(format!("{tp}@{offset}: nobody has sent {value:?}"));
+                self.event_log
+                    .report_violation(format!("{tp}@{offset}: nobody has sent {value:?}"));
                 continue;
             };
             if latest.insert(name, number).is_some_and(|before| before >= number) {
-                self.event_log.report(format!("{tp}@{offset}: {value} comes after a later record"));
+                self.event_log
+                    .report_violation(format!("{tp}@{offset}: {value} comes after a later record"));
             }
         }
     }
@@ -111,7 +116,8 @@ impl KnownRecords {
             let is_allowed =
                 self.partitions.get(tp).is_some_and(|records| records.gaps.contains(&expected));
             if expected < offset && !is_allowed {
-                self.event_log.report(format!("{tp} has a gap from {expected} to {offset}"));
+                self.event_log
+                    .report_violation(format!("{tp} has a gap from {expected} to {offset}"));
                 return;
             }
             next = offset + 1;
@@ -125,12 +131,12 @@ impl KnownRecords {
     }
 
     /// The first offset of a partition that nobody has asked to delete.
-    pub(super) fn deleted(&self, tp: &TopicPartition) -> Offset {
+    pub(super) fn first_undeleted(&self, tp: &TopicPartition) -> Offset {
         self.partitions.get(tp).map_or(0, |records| records.deleted)
     }
 
     /// The offsets of the known records of a partition that nobody has asked to delete.
-    pub(super) fn kept(&self, tp: &TopicPartition) -> impl Iterator<Item = Offset> {
+    pub(super) fn undeleted_offsets(&self, tp: &TopicPartition) -> impl Iterator<Item = Offset> {
         self.partitions
             .get(tp)
             .into_iter()

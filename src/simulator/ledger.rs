@@ -34,7 +34,7 @@ impl Ledger {
     }
 
     /// Records that a client is about to commit a transaction with these records. Returns its number.
-    pub(super) fn decide(&mut self, entries: Vec<Entry>) -> usize {
+    pub(super) fn expect_commit(&mut self, entries: Vec<Entry>) -> usize {
         let number = self.committed.len();
         self.committed.push(false);
         for entry in entries {
@@ -42,7 +42,8 @@ impl Ledger {
             let latest = self.latest.entry(entry.key).or_default();
             *latest = offset.max(*latest);
             if self.entries.insert(offset, (entry, number)).is_some() {
-                self.event_log.report(format!("the ledger has acknowledged offset {offset} twice"));
+                self.event_log
+                    .report_violation(format!("the ledger has acknowledged offset {offset} twice"));
             }
         }
         number
@@ -57,7 +58,7 @@ impl Ledger {
     pub(super) fn check_record(&mut self, reader: &str, offset: Offset, value: &str) {
         match self.entries.get(&offset) {
             Some((entry, number)) if entry.value == value => self.committed[*number] = true,
-            _ => self.event_log.report(format!(
+            _ => self.event_log.report_violation(format!(
                 "{reader} finds {value:?} at {offset} of the ledger, which nobody has committed"
             )),
         }
@@ -70,30 +71,36 @@ impl Ledger {
             self.check_record(reader, *offset, value);
         }
 
-        let is_replaced =
-            |entry: &&Entry| self.latest[&entry.key] > entry.offset || entry.value.is_empty();
-        if let Some(entry) = self.absent(range, found).find(|entry| !is_replaced(entry)) {
+        if let Some(entry) = self.absent(range, found).find(|entry| !self.may_be_compacted(entry)) {
             self.report_loss(reader, entry);
         }
     }
 
-    /// Like `check`, for a whole log that ends at `end`. This is stricter, because the log shows
-    /// which of the later values are really there to replace a missing record.
+    /// Whether compaction may remove `entry`: its key may have a later value, or it is a tombstone.
+    fn may_be_compacted(&self, entry: &Entry) -> bool {
+        self.latest[&entry.key] > entry.offset || entry.value.is_empty()
+    }
+
+    /// Whether `entry` or a later record of its key is a tombstone.
+    fn is_deleted(&self, entry: &Entry) -> bool {
+        let mut later = self.entries.range(entry.offset..).map(|(_, (later, _))| later);
+        later.any(|later| later.key == entry.key && later.value.is_empty())
+    }
+
+    /// Checks the records that `reader` has `found` in a whole log, which ends at `end`. This is
+    /// stricter than `check`, because the log shows which later values are really there to replace
+    /// a missing one.
     pub(super) fn check_whole(&mut self, reader: &str, end: Offset, found: &[(Offset, String)]) {
         for (offset, value) in found {
             self.check_record(reader, *offset, value);
         }
 
         let last = self.last_of_each_key(found);
-        let is_deleted = |entry: &Entry| {
-            let mut later = self.entries.range(entry.offset..).map(|(_, (later, _))| later);
-            later.any(|later| later.key == entry.key && later.value.is_empty())
-        };
-        let is_lost = |entry: &&Entry| match last.get(&entry.key) {
+        let lost = self.absent(0..end, found).filter(|entry| match last.get(&entry.key) {
             Some(last) => *last < entry.offset,
-            None => !is_deleted(entry),
-        };
-        if let Some(entry) = self.absent(0..end, found).filter(is_lost).last() {
+            None => !self.is_deleted(entry),
+        });
+        if let Some(entry) = lost.last() {
             self.report_loss(reader, entry);
         }
     }
@@ -137,7 +144,7 @@ impl Ledger {
     }
 
     fn report_loss(&self, reader: &str, Entry { offset, key, value }: &Entry) {
-        self.event_log.report(format!(
+        self.event_log.report_violation(format!(
             "{reader} lacks {value:?} at {offset} of the ledger, the last value of key {key}"
         ));
     }

@@ -54,7 +54,8 @@ impl Metadata {
         self.images.last_key_value().map(|(_, image)| &**image)
     }
 
-    /// Checks the invariants on all nodes.
+    /// Checks the invariants in this file's header on all running nodes, and reports each
+    /// violation.
     pub(super) fn check(&mut self, machines: &[Machine]) {
         for machine in machines {
             let Some(node) = &machine.node else { continue };
@@ -64,11 +65,12 @@ impl Metadata {
             let offset = node.image().provenance.offset;
             let previous = self.published.insert(node.incarnation_id(), offset).unwrap_or(-1);
             if offset < previous {
-                self.event_log.report(format!(
+                self.event_log.report_violation(format!(
                     "the metadata of node {} went back from {previous} to {offset}",
                     machine.id
                 ));
             }
+            // Check each image of a node only once.
             if offset > previous {
                 self.check_partitions(machine.id, &node.image());
                 self.compare(machine.id, node.image());
@@ -86,7 +88,7 @@ impl Metadata {
         let Some(leader) = leadership.leader_id else { return };
         let first_seen = *self.leaders.entry(leadership.epoch).or_insert(leader);
         if first_seen != leader {
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "epoch {} of the quorum has leaders {first_seen} and {leader}",
                 leadership.epoch
             ));
@@ -107,7 +109,7 @@ impl Metadata {
         let actual = records(&image);
         if expected != actual {
             let index = expected.iter().zip(&actual).take_while(|(a, b)| a == b).count();
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "the metadata of node {node} at {offset} have {:?}, and were {:?}",
                 actual.get(index),
                 expected.get(index)
@@ -145,7 +147,7 @@ impl Metadata {
         let epoch = node.quorum().leader_and_epoch().epoch;
         let previous = self.epochs.insert(machine.id, epoch).unwrap_or(epoch);
         if epoch < previous {
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "node {} is in epoch {epoch} of the quorum, and was in {previous}",
                 machine.id
             ));
@@ -158,16 +160,17 @@ impl Metadata {
         for topic in image.topics.iter() {
             for (id, partition) in topic.partitions.iter() {
                 if partition.leader().is_some_and(|leader| !image.cluster.is_alive(leader)) {
-                    self.event_log.report(format!(
+                    self.event_log.report_violation(format!(
                         "{}-{id} is led by {}, which is fenced, in the metadata of node {node}",
                         topic.name, partition.leader
                     ));
                 }
 
                 // The last replica stays in the in-sync set even if it is fenced: it has the data.
-                let is_fenced = |member: &NodeId| !image.cluster.is_alive(*member);
-                if partition.isr.len() > 1 && partition.isr.iter().any(is_fenced) {
-                    self.event_log.report(format!(
+                if partition.isr.len() > 1
+                    && partition.isr.iter().any(|member| !image.cluster.is_alive(*member))
+                {
+                    self.event_log.report_violation(format!(
                         "{}-{id} has {:?} in sync, and one of them is fenced, in the metadata of node {node}",
                         topic.name, partition.isr
                     ));

@@ -15,6 +15,8 @@ use vltava_protocol::wire::records::split;
 
 /// The most bytes that are compared at once.
 const READ_BYTES: usize = 1 << 20;
+/// A read returns its first batch even if that is larger than `READ_BYTES`.
+const AT_LEAST_ONE_BATCH: bool = true;
 
 /// A committed batch: its last offset, its leader epoch, and the checksum of its content unless that may change.
 pub(super) type Committed = (Offset, LeaderEpoch, u32);
@@ -52,7 +54,7 @@ impl Replicas {
 
     /// Forgets the records of a topic that is about to lose some, and stops comparing them. `None`
     /// ends that.
-    pub(super) fn ignore(&mut self, topic: Option<Uuid>) {
+    pub(super) fn exempt_topic(&mut self, topic: Option<Uuid>) {
         self.ignored = topic;
         self.committed.retain(|id, _| Some(id.topic_id) != topic);
         self.compared.retain(|(_, id), _| Some(id.topic_id) != topic);
@@ -83,7 +85,8 @@ impl Replicas {
         batches.map(|(offset, batch)| (*offset, *batch)).collect()
     }
 
-    /// Checks the invariants on all nodes.
+    /// Checks the invariants in this file's header on all running nodes, for each open log and for
+    /// the metadata log, and reports each violation.
     pub(super) fn check(&mut self, machines: &[Machine]) {
         for machine in machines {
             let Some(node) = &machine.node else { continue };
@@ -100,6 +103,7 @@ impl Replicas {
                     is_compacted,
                 );
 
+                // Count moves between log directories, to show that the run has exercised them.
                 let log_dir = replica.log_dir();
                 let previous_dir = self.log_dirs.insert((incarnation, replica.id), log_dir);
                 if previous_dir.is_some_and(|previous| previous != log_dir) {
@@ -112,16 +116,12 @@ impl Replicas {
                 }
             }
 
+            // The metadata log has the reserved topic id 1.
             if let Some(view) = node.quorum().view() {
                 let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
-                self.compare(
-                    machine.id,
-                    incarnation,
-                    id,
-                    &view,
-                    node.quorum().high_watermark(),
-                    false,
-                );
+                let high_watermark = node.quorum().high_watermark();
+                let is_compacted = false;
+                self.compare(machine.id, incarnation, id, &view, high_watermark, is_compacted);
             }
         }
 
@@ -147,22 +147,27 @@ impl Replicas {
             return;
         }
         let name = view.topic_partition();
-        // Compaction rewrites a batch when it removes some of its records.
+        // Compaction rewrites a batch when it removes some of its records, so the checksums of such
+        // logs are not compared. The coordinators' topics count as compacted.
         let is_compacted =
             is_compacted || (name.topic.starts_with("__") && name.topic != METADATA_TOPIC);
+
+        // Continue where the last comparison of this log has ended, unless those records are
+        // deleted.
         let from = self.compared.entry((incarnation, id)).or_default();
         *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();
 
         while *from < high_watermark {
-            let read = view.read(*from, READ_BYTES, true, high_watermark);
+            let read = view.read(*from, READ_BYTES, AT_LEAST_ONE_BATCH, high_watermark);
             // Read errors are skipped: they are faults that the simulation has injected.
             let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { return };
             let before = *from;
             for batch in split(&bytes) {
                 let Ok(batch) = batch else {
-                    self.event_log
-                        .report(format!("node {node} has damaged batches in {name} at {from}"));
+                    self.event_log.report_violation(format!(
+                        "node {node} has damaged batches in {name} at {from}"
+                    ));
                     return;
                 };
                 let header = batch.header();
@@ -172,17 +177,18 @@ impl Replicas {
                     && !is_compacted
                     && let Some((offset, _)) = committed.range(*from..next).next()
                 {
-                    self.event_log.report(format!("node {node} lacks {name}@{offset}"));
+                    self.event_log.report_violation(format!("node {node} lacks {name}@{offset}"));
                 }
 
                 let last = header.last_offset();
                 let epoch = header.partition_leader_epoch;
-                // For a diskless reference, uses the real batch's checksum: remote and repaired segments have that.
+                // A diskless log stores only a reference to the real batch. Use the real batch's
+                // checksum, because remote and repaired segments have the real batch.
                 let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
                 let actual = (last, epoch, if is_compacted { 0 } else { crc });
                 let expected = committed.entry(header.base_offset).or_insert(actual);
                 if *expected != actual {
-                    self.event_log.report(format!(
+                    self.event_log.report_violation(format!(
                         "node {node} has {actual:?} in {name}@{}, and {expected:?} was committed",
                         header.base_offset
                     ));
@@ -201,12 +207,14 @@ impl Replicas {
         let (_, epoch) = view.leadership();
         let first_seen = *self.leaders.entry((id, epoch)).or_insert(node);
         if first_seen != node {
-            self.event_log
-                .report(format!("{name} has leaders {first_seen} and {node} in epoch {epoch}"));
+            self.event_log.report_violation(format!(
+                "{name} has leaders {first_seen} and {node} in epoch {epoch}"
+            ));
         }
     }
 
-    /// Each replica that is in sync by the newest metadata may be elected, so it must have all committed records.
+    /// Checks that each replica that is in sync by `image`, the newest metadata of the running
+    /// nodes, has all committed records. It must, because it may be elected at any time.
     fn check_candidates(&mut self, machines: &[Machine], image: &Image) {
         if image.provenance.offset < self.newest {
             // The running nodes' metadata is outdated: only nodes that are down know the current in-sync sets.
@@ -234,7 +242,7 @@ impl Replicas {
                 let Some(view) = replica.open_view() else { continue };
                 let end = view.log_end_offset();
                 if end <= *last {
-                    self.event_log.report(format!(
+                    self.event_log.report_violation(format!(
                         "{}: node {}, in sync, ends at {end}, and offset {last} was committed",
                         view.topic_partition(),
                         machine.id

@@ -26,7 +26,8 @@ pub struct Plan {
     pub steps: usize,
     /// Whether each step is printed at once.
     pub is_loud: bool,
-    /// A mistake to plant, one of [`faults::PLANTED`].
+    /// A deliberate bug to switch on, one of [`faults::PLANTED`]. The run should then find a
+    /// violation.
     pub planted: Option<&'static str>,
 }
 
@@ -145,8 +146,9 @@ pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     })
 }
 
-/// Runs `scenario` in a thread of its own, and waits for its end. A run in which simulated time
-/// stands still is reported as a finding, and its thread is abandoned.
+/// Runs `scenario` in a thread of its own, and waits for its end. Returns the counts of its events,
+/// or its violated invariants. A run in which simulated time stands still counts as a violation,
+/// and its thread is abandoned.
 pub(super) fn watch(
     plan: Plan,
     scenario: impl AsyncFnOnce(EventLog) + Send + 'static,
@@ -169,7 +171,9 @@ pub(super) fn watch(
             // Simulated time still advances, so the host is merely slow: keep waiting.
             Err(RecvTimeoutError::Timeout) if event_log.checks() > checks_before => {}
             Err(RecvTimeoutError::Timeout) => {
-                event_log.report("simulated time stands still: the cluster is in an endless loop");
+                event_log.report_violation(
+                    "simulated time stands still: the cluster is in an endless loop",
+                );
                 break;
             }
             // A panic of the thread is already in the event log.

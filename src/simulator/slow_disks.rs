@@ -53,7 +53,7 @@ impl World {
 
         self.run_for(Duration::from_millis(8_000)).await;
         if self.machines[node].node.as_ref().is_some_and(|node| node.has_hung_disk()) {
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "node {id} has declared {directory} hung, although its disk is only slow"
             ));
         }

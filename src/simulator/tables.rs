@@ -1,5 +1,7 @@
-//! Iceberg tables in a run. In the end each must have every committed record of its topic once, and no other.
-//! A table of last values must have those of the ledger's keys.
+//! Iceberg tables in a run. Brokers copy each topic into a table in the object store. In the end
+//! each table must have every committed record of its topic once, and no other. The table of the
+//! compacted topic, `LEDGER`, may instead be a *table of last values*, with one row for each key
+//! that is not deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +39,8 @@ impl World {
     ) {
         let mut last_error = String::new();
         for _ in 0..ATTEMPTS {
-            // Further rows are right only if the writer says that it may have missed a tombstone.
+            // A table of last values may have surplus rows only if the broker that writes it calls
+            // it stale, which means that it may have missed a tombstone.
             let tables = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
             let is_stale =
                 tables.iter().flat_map(|table| &table.writer).any(|writer| writer.stale.is_some());
@@ -47,6 +50,8 @@ impl World {
                 Err(why) => last_error = why,
             }
 
+            // A cluster that ran from old disks may have committed to the table, which stops its
+            // writer.
             if self.event_log.counts().get(Event::OldCluster) > 0 {
                 self.take_tables_back(client).await;
             }
@@ -59,8 +64,9 @@ impl World {
             .flat_map(|table| table.problems)
             .map(|problem| problem.text)
             .collect();
-        self.event_log
-            .report(format!("the table of {tp}: {last_error}. The writers report {problems:?}"));
+        self.event_log.report_violation(format!(
+            "the table of {tp}: {last_error}. The writers report {problems:?}"
+        ));
     }
 
     /// Registers the latest metadata file of each table whose writer has stopped, as the manual's
@@ -105,8 +111,9 @@ impl World {
             .collect())
     }
 
-    /// Checks a table's `rows` against the records `found` in its partition. A table of last values
-    /// may have further rows if its writer `is_stale`.
+    /// Checks a table's `rows`, sorted by offset, against the records `found` in its partition. The
+    /// error describes the first difference. A table of last values may have surplus rows if
+    /// `is_stale`: its writer has said that it may have missed a tombstone.
     fn compare_rows(
         &self,
         tp: &TopicPartition,
@@ -125,21 +132,13 @@ impl World {
             .filter_map(|machine| machine.node.as_ref())
             .any(|node| tables::mode(&node.image(), &tp.topic) == Some(tables::Mode::Last));
         if has_last_values {
-            let last = self.shared.ledger.borrow().last_values(&Vec::from_iter(found.clone()));
-            let last = BTreeMap::from_iter(
-                last.into_iter().map(|offset| (offset, found[&offset].clone())),
-            );
-            let has_all = last.iter().all(|(offset, value)| rows.get(offset) == Some(value));
-            return if has_all && (rows.len() == last.len() || is_stale) {
-                Ok(())
-            } else {
-                Err(format!("it has {rows:?}, and the last values are {last:?}"))
-            };
+            return self.compare_last_values(&rows, found, is_stale);
         }
 
-        // A table also has the records that were deleted or compacted after it got them.
+        // A table also has the records that were deleted or compacted after it got them. So surplus
+        // rows are wrong only from the log's start on, and never for the compacted topic.
         if tp.topic != LEDGER {
-            let first_kept = self.shared.known.borrow().deleted(tp);
+            let first_kept = self.shared.known.borrow().first_undeleted(tp);
             let wrong =
                 rows.range(first_kept..).find(|(offset, value)| found.get(offset) != Some(value));
             if let Some((offset, value)) = wrong {
@@ -148,5 +147,24 @@ impl World {
         }
         let missing = found.keys().find(|offset| !rows.contains_key(offset));
         missing.map_or(Ok(()), |offset| Err(format!("it lacks the offset {offset}")))
+    }
+
+    /// Checks that `rows` has the last value of each key among the records `found`, and nothing
+    /// else unless the table `is_stale`.
+    fn compare_last_values(
+        &self,
+        rows: &BTreeMap<Offset, String>,
+        found: &BTreeMap<Offset, String>,
+        is_stale: bool,
+    ) -> Result<(), String> {
+        let offsets = self.shared.ledger.borrow().last_values(&Vec::from_iter(found.clone()));
+        let last: BTreeMap<_, _> =
+            offsets.into_iter().map(|offset| (offset, found[&offset].clone())).collect();
+        let has_all = last.iter().all(|(offset, value)| rows.get(offset) == Some(value));
+        if has_all && (rows.len() == last.len() || is_stale) {
+            Ok(())
+        } else {
+            Err(format!("it has {rows:?}, and the last values are {last:?}"))
+        }
     }
 }

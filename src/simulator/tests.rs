@@ -72,7 +72,7 @@ fn records_of_an_open_transaction_must_not_be_read() {
     let tp = TopicPartition::new("output", 0);
     let event_log = EventLog::new(false);
     let mut known = KnownRecords::new(event_log.clone());
-    known.decide("feeder/0");
+    known.expect_commit("feeder/0");
     known.learn_committed(&tp, 0, "feeder/0", "consumed");
     assert!(!event_log.has_findings());
     known.learn_committed(&tp, 1, "feeder/1", "consumed");
@@ -86,11 +86,11 @@ fn the_ledger_has_the_last_committed_values_and_no_others() {
         let mut ledger = Ledger::new(event_log.clone());
         let entry = |offset: Offset, key| Entry { offset, key, value: offset.to_string() };
         for entries in [vec![entry(0, 1), entry(1, 2)], vec![entry(3, 1)]] {
-            let number = ledger.decide(entries);
+            let number = ledger.expect_commit(entries);
             ledger.confirm(number);
         }
         // The transaction at 5 is aborted. The answer to the last commit did not arrive.
-        ledger.decide(vec![entry(7, 1), entry(8, 3)]);
+        ledger.expect_commit(vec![entry(7, 1), entry(8, 3)]);
         let found: Vec<_> = offsets.iter().map(|offset| (*offset, offset.to_string())).collect();
         ledger.check_whole("a reader", 10, &found);
         event_log.has_findings()

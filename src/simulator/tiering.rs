@@ -2,6 +2,10 @@
 //!
 //! The objects are read directly from the store, without the remote log metadata: a node's claims about them are not
 //! trusted.
+//!
+//! A diskless topic writes its batches straight to *shared objects* in the store, and its logs have
+//! only *references* to them. In some runs the store loses an object, whose records are then
+//! *excused*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +29,8 @@ use vltava_protocol::wire::records::split;
 const COPYING_MAX: Duration = Duration::from_secs(180);
 /// The most bytes of diskless batch references that one check resolves against the object store.
 const READ_BYTES: usize = 16 << 20;
+/// A read returns its first batch even if that is larger than `READ_BYTES`.
+const AT_LEAST_ONE_BATCH: bool = true;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node repeats a request to the store.
@@ -105,29 +111,30 @@ impl Bucket {
         }
         self.check_references(machines, known, is_final);
 
-        for (machine, node) in
-            machines.iter().filter_map(|machine| Some((machine, machine.node.as_ref()?)))
-        {
+        for machine in machines {
+            let Some(node) = &machine.node else { continue };
             for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
                 let Some(view) = replica.open_view() else { continue };
                 let name = &replica.name;
-                let deleted = known.deleted(&replica.name);
+                let deleted = known.first_undeleted(&replica.name);
                 let start = view.log_start_offset();
                 let local_start = view.local_start_offset();
                 if start > deleted {
                     let id = machine.id;
-                    self.event_log.report(format!(
+                    self.event_log.report_violation(format!(
                         "{name} starts at {start} on node {id}, and {deleted} was asked for"
                     ));
                 }
 
+                // The records from `from` to `local_start` have left this disk since the last
+                // check.
                 let before = self.checked.insert((node.incarnation_id(), replica.id), local_start);
                 let from = before.unwrap_or(0).max(deleted);
                 if from >= local_start {
                     continue;
                 }
 
-                self.event_log.count(Event::LocalDeletion, usize::from(before.is_some()));
+                self.event_log.count_if(Event::LocalDeletion, before.is_some());
                 let uploaded = self.batches(&view, replica.id, from);
                 let lost = replicas
                     .committed(&replica.id, from..local_start)
@@ -136,7 +143,7 @@ impl Bucket {
                     .find(|(offset, _)| !known.is_excused(name, *offset));
                 if let Some((offset, _)) = lost {
                     let id = machine.id;
-                    self.event_log.report(format!(
+                    self.event_log.report_violation(format!(
                         "{name}@{offset} is neither on node {id} nor in a whole copy"
                     ));
                 }
@@ -152,22 +159,24 @@ impl Bucket {
                 let Some(view) = replica.open_view() else { continue };
                 let key = (node.incarnation_id(), replica.id);
                 let name = &replica.name;
+                // Continue where the last check has ended, but skip records that are deleted.
                 let from = self
                     .followed
                     .get(&key)
                     .copied()
                     .unwrap_or(0)
                     .max(view.local_start_offset())
-                    .max(known.deleted(name));
+                    .max(known.first_undeleted(name));
 
                 // Read errors are skipped: they are faults that the simulation has injected.
-                let read = view.read(from, READ_BYTES, true, view.high_watermark()).ok();
+                let read =
+                    view.read(from, READ_BYTES, AT_LEAST_ONE_BATCH, view.high_watermark()).ok();
                 let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
                 for batch in split(&bytes).flatten() {
                     let offset = batch.header().base_offset;
                     self.followed.insert(key, batch.header().next_offset());
                     let Ok(Some(reference)) = Reference::of(&batch) else { continue };
-                    self.event_log.count(Event::Reference, usize::from(is_final));
+                    self.event_log.count_if(Event::Reference, is_final);
                     let is_copied = || {
                         self.batches(&view, replica.id, offset)
                             .iter()
@@ -175,8 +184,9 @@ impl Bucket {
                     };
                     if !self.has(&reference) && !known.is_excused(name, offset) && !is_copied() {
                         let path = reference.object.path();
-                        self.event_log
-                            .report(format!("{name}@{offset} refers to {path}, which is missing"));
+                        self.event_log.report_violation(format!(
+                            "{name}@{offset} refers to {path}, which is missing"
+                        ));
                         return;
                     }
                 }
@@ -184,7 +194,8 @@ impl Bucket {
         }
     }
 
-    /// The batches from `from` on in the complete remote segments of a partition.
+    /// Reads the intact batches from the offset `from` on in the complete remote segments of a
+    /// partition. Returns the base offset of each, with its last offset, leader epoch and checksum.
     fn batches(
         &self,
         view: &PartitionView,
@@ -193,6 +204,7 @@ impl Bucket {
     ) -> Vec<(Offset, Committed)> {
         let folder = format!("{}-{}/{}/", view.topic_partition().topic, id.topic_id, id.partition);
         let keys = self.store.keys();
+        // A segment is complete once it has its manifest. Its files differ only in their endings.
         let stems = keys
             .iter()
             .filter(|key| key.starts_with(&folder))
@@ -213,8 +225,8 @@ impl Bucket {
 }
 
 impl World {
-    /// The store is slow, busy or unavailable, loses its responses, or responds and stores nothing: for one node or for
-    /// all, until the faults are next repaired.
+    /// Makes the object store slow, busy or unavailable, lose its responses, or respond and store
+    /// nothing: for one node or for all, until the faults are next repaired.
     pub(super) fn inject_store_fault(&mut self) {
         let kinds = [
             Faults { delay_max: Duration::from_millis(2_500), ..Faults::default() },
@@ -225,19 +237,18 @@ impl World {
             Faults { forgetful_percent: 100, ..Faults::default() },
         ];
         let faults = *self.random.one(&kinds);
-        // Half of the draws lie beyond the last node, and stand for all nodes.
-        let node = self.random.below(2 * self.machines.len());
-        let machines = if node < self.machines.len() {
-            &self.machines[node..=node]
-        } else {
-            &self.machines[..]
-        };
+        // In half of the cases the fault hits one node, and otherwise all.
+        let count = self.machines.len();
+        let drawn = self.random.below(2 * count);
+        let hits_one_node = drawn < count;
+        let machines =
+            if hits_one_node { &self.machines[drawn..=drawn] } else { &self.machines[..] };
         for machine in machines {
             self.event_log.note(format!("the store of node {} has {faults:?}", machine.id));
             machine.set_store_faults(faults);
         }
         self.event_log.count(Event::StoreFault, 1);
-        self.event_log.count(Event::ForgetfulStore, usize::from(faults.forgetful_percent > 0));
+        self.event_log.count_if(Event::ForgetfulStore, faults.forgetful_percent > 0);
     }
 
     /// The log of the replica that leads a partition.
@@ -247,7 +258,9 @@ impl World {
         replicas.find(|replica| replica.leads())?.open_view()
     }
 
-    /// Waits until the leaders have uploaded the segments that are closed now.
+    /// Waits until the leaders have uploaded the segments that are closed now, and reports a
+    /// violation if that takes too long. A partition whose upload is blocked by a lost object is
+    /// skipped.
     pub(super) async fn wait_for_copies(&mut self) {
         for tp in topics::partitions(&self.site) {
             if !topics::is_tiered(&self.site, &tp.topic) || self.cannot_copy(&tp) {
@@ -255,15 +268,16 @@ impl World {
             }
             let active_start =
                 self.leader_view(&tp).and_then(|view| Some(view.segments().last()?.base_offset()));
-            let Some(closed) = active_start else { continue };
+            let Some(closed_end) = active_start else { continue };
 
             let mut waited = Duration::ZERO;
-            while self.uploaded_end(&tp) < Some(closed) && !self.event_log.has_findings() {
+            while self.uploaded_end(&tp) < Some(closed_end) && !self.event_log.has_findings() {
                 self.run_for(CHECK_INTERVAL).await;
                 waited += CHECK_INTERVAL;
                 if waited >= COPYING_MAX {
-                    self.event_log
-                        .report(format!("{tp} is not uploaded up to {closed} after all faults"));
+                    self.event_log.report_violation(format!(
+                        "{tp} is not uploaded up to {closed_end} after all faults"
+                    ));
                 }
             }
         }

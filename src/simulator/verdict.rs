@@ -14,11 +14,15 @@ const ATTEMPTS: usize = 100;
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl World {
-    /// Reads everything back, and compares it with what clients were told.
+    /// Reads all topics back at the end of a run, and compares them with what clients were told.
+    /// Also checks the replicas, the tables, the transactional copy from `INPUT` to `OUTPUT`, and
+    /// the share group.
     pub(super) async fn check_final_state(&mut self) {
         let mut client = Client::new("judge", 0, &self.shared);
         let mut input = Vec::new();
         let mut output = Vec::new();
+        // The offsets of the records that compaction never removes. The share group must get each
+        // of them.
         let mut lasting_offsets = BTreeMap::new();
         for tp in topics::partitions(&self.site) {
             let Some(found) = self.read(&mut client, &tp).await else { return };
@@ -39,7 +43,7 @@ impl World {
         // The copier must have copied each record exactly once.
         if input != output {
             let index = input.iter().zip(&output).take_while(|(a, b)| a == b).count();
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "{} records were copied to {}, and differ from the {index}th: {:?} and {:?}",
                 input.len(),
                 output.len(),
@@ -61,22 +65,26 @@ impl World {
         for machine in &self.machines {
             let Some(node) = &machine.node else { continue };
             let image = node.image();
-            let kept = self.shared.kept.borrow();
+            let kept = self.shared.created_topics.borrow();
             for name in kept.iter().filter(|name| image.topics.by_name(name).is_none()) {
-                self.event_log.report(format!("node {} has lost the topic {name}", machine.id));
+                self.event_log
+                    .report_violation(format!("node {} has lost the topic {name}", machine.id));
             }
             if let Some(wrong) = self.shared.changes.borrow().find_wrong(&image) {
-                self.event_log.report(format!("on node {}, {wrong}", machine.id));
+                self.event_log.report_violation(format!("on node {}, {wrong}", machine.id));
             }
         }
     }
 
-    /// Compares all records of a partition with what is known. Returns the offsets of those that stay for ever.
+    /// Compares all records `found` in a partition with those that clients have written or seen,
+    /// and reports each violation. Returns the offsets of the records that compaction never
+    /// removes.
     pub(super) fn compare(
         &self,
         tp: &TopicPartition,
         found: &BTreeMap<Offset, String>,
     ) -> Vec<Offset> {
+        // The compacted topic has a checker of its own, because it may lack replaced records.
         if tp.topic == LEDGER {
             let mut ledger = self.shared.ledger.borrow_mut();
             let found = Vec::from_iter(found.clone());
@@ -100,7 +108,7 @@ impl World {
     /// Checks that each in-sync replica reaches from the first to the last record. Readers see only the leader's log,
     /// and a follower's loss would show after the next election.
     pub(super) async fn check_copies(&self, tp: &TopicPartition) {
-        let first = self.shared.known.borrow().deleted(tp);
+        let first = self.shared.known.borrow().first_undeleted(tp);
         let end = self.known_end(tp);
         for machine in &self.machines {
             let Some(node) = &machine.node else { continue };
@@ -110,7 +118,8 @@ impl World {
                 continue;
             }
             let Some(replica) = node.replicas().find(tp) else { continue };
-            // The healer may just have moved the replica away.
+            // The healer, which reassigns replicas automatically, may just have moved this one
+            // away.
             let Ok(view) = replica.view().await else { continue };
 
             let id = machine.id;
@@ -118,11 +127,13 @@ impl World {
             let last = view.log_end_offset();
             // A compacted log may begin with its first remaining record.
             if start > first && tp.topic != LEDGER {
-                self.event_log
-                    .report(format!("{tp}: node {id}, in sync, begins at {start}, not {first}"));
+                self.event_log.report_violation(format!(
+                    "{tp}: node {id}, in sync, begins at {start}, not {first}"
+                ));
             } else if last < end {
-                self.event_log
-                    .report(format!("{tp}: node {id}, in sync, ends at {last}, not {end}"));
+                self.event_log.report_violation(format!(
+                    "{tp}: node {id}, in sync, ends at {last}, not {end}"
+                ));
             }
         }
     }
@@ -133,7 +144,8 @@ impl World {
         for offset in offsets {
             while !self.shared.deliveries.borrow().is_settled(tp, *offset) {
                 if waited >= END_MAX {
-                    self.event_log.report(format!("the share group does not get {tp}@{offset}"));
+                    self.event_log
+                        .report_violation(format!("the share group does not get {tp}@{offset}"));
                 }
                 if self.event_log.has_findings() {
                     return;
@@ -185,8 +197,10 @@ impl World {
         let mut failures = 0;
         let mut is_at_end = false;
         while failures < ATTEMPTS {
+            // Skip the records in an object that the store has lost.
             position = self.shared.known.borrow().next_readable(tp, position);
-            let Ok(partition) = client.fetch(tp, position, true).await else {
+            let read_committed = true;
+            let Ok(partition) = client.fetch(tp, position, read_committed).await else {
                 failures += 1;
                 tokio::time::sleep(PAUSE).await;
                 continue;
@@ -206,16 +220,17 @@ impl World {
                     position = next;
                 }
                 Err(error) => {
-                    self.event_log.report(format!("{tp}@{position}: {error}"));
+                    self.event_log.report_violation(format!("{tp}@{position}: {error}"));
                     return None;
                 }
             }
         }
 
+        // The log ends before `known_end`. The caller's comparison will name the missing records.
         if is_at_end {
             return Some(found);
         }
-        self.event_log.report(format!("{tp} cannot be read at the end"));
+        self.event_log.report_violation(format!("{tp} cannot be read at the end"));
         None
     }
 }

@@ -55,7 +55,8 @@ impl World {
         Self::in_network(site, network, random, event_log)
     }
 
-    /// Like `new`, in a network that may have other clusters.
+    /// Creates a cluster with the configuration `site`, in a `network` that may have other clusters
+    /// too. Its machines are formatted, and switched off.
     pub(super) fn in_network(
         site: Site,
         network: Network,
@@ -63,9 +64,11 @@ impl World {
         event_log: EventLog,
     ) -> Self {
         let bucket = Bucket::new(event_log.clone(), &site);
+        // A cluster with racks has one more broker, so that each of its two racks has two.
         let extra_nodes = i32::from(site.features.racks) + site.features.separate_controllers;
         let mut machines = Vec::new();
         for id in 1..=site.features.nodes() + extra_nodes {
+            // Each clock runs up to one percent fast or slow. The unit is parts per million.
             let clock_gain = random.below(20_000) as i64 - 10_000;
             machines.push(Machine::new(id, &site, clock_gain, &bucket.store));
         }
@@ -117,17 +120,19 @@ impl World {
         let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
         // Every node must know the settings before a client comes.
         if set_up.await.is_err() || !self.recover_fully().await {
-            self.event_log.report("a new cluster does not serve");
+            self.event_log.report_violation("a new cluster does not serve");
             return None;
         }
         Some(())
     }
 
-    /// Ends the clients of a healed cluster, and makes the final checks.
+    /// Ends the clients after all faults are repaired, and makes the final checks.
     pub(super) async fn finish(mut self, clients: Running) {
+        // The clients end in stages, because the later ones consume what the earlier ones have
+        // written.
         self.shared.is_over.set(true);
-        self.join(clients.first).await;
-        self.shared.is_fed.set(true);
+        self.join(clients.ordinary).await;
+        self.shared.is_input_complete.set(true);
         self.join(vec![clients.copier]).await;
         if self.site.features.groups {
             self.settle_groups().await;
@@ -139,15 +144,23 @@ impl World {
         self.replicas.check_again(&self.machines);
         if self.site.features.tiering {
             self.wait_for_copies().await;
-            self.bucket.check(&self.machines, &self.replicas, &self.shared.known.borrow(), true);
+            let is_final = true;
+            self.bucket.check(
+                &self.machines,
+                &self.replicas,
+                &self.shared.known.borrow(),
+                is_final,
+            );
         }
+        // Have every node's replica of the compacted topic checked.
         for machine in &mut self.machines {
-            machine.is_audit_due = true;
+            machine.needs_compaction_check = true;
         }
         self.check_invariants();
 
         if !self.event_log.has_findings() {
             self.check_final_state().await;
+            // The share group has got all records, so its members may end.
             self.shared.is_drained.set(true);
             self.join(clients.workers).await;
             self.end_operations().await;
@@ -171,12 +184,12 @@ impl World {
     pub(super) fn start(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         self.event_log.note(format!("start node {}", machine.id));
-        self.event_log.count(Event::StartWithoutDisk, usize::from(machine.lacks_disk()));
+        self.event_log.count_if(Event::StartWithoutDisk, machine.lacks_disk());
         if let Err(error) = machine.start(&self.network) {
             let text = format!("node {} does not start: {error}", machine.id);
             // A failed start is a violation only on a single node: a cluster's disks may stay broken.
             if self.site.features.single_node {
-                self.event_log.report(text);
+                self.event_log.report_violation(text);
             } else {
                 self.event_log.note(text);
             }
@@ -197,20 +210,20 @@ impl World {
     }
 
     /// Lets a random time of less than `max_ms` pass.
-    pub(super) async fn pause(&mut self, max_ms: usize) {
+    pub(super) async fn pause_up_to(&mut self, max_ms: usize) {
         let pause = self.random.below(max_ms) as u64;
         self.run_for(Duration::from_millis(pause)).await;
     }
 
-    /// Checks the invariants, and notes nodes that have ended. Only a disk failure is a valid reason for a node to
-    /// exit.
+    /// Checks all invariants that must hold at any time, and reports each violation. That includes
+    /// a node that has given up by itself although its disks work.
     pub(super) fn check_invariants(&mut self) {
         self.event_log.count_check();
         for machine in &mut self.machines {
             if let Some((why, gave_up)) = machine.node.as_mut().and_then(|node| node.has_ended()) {
                 let text = format!("node {} has ended: {why}", machine.id);
                 if gave_up && !machine.has_bad_disk && !self.has_two_histories {
-                    self.event_log.report(text);
+                    self.event_log.report_violation(text);
                 } else {
                     self.event_log.note(text);
                 }
@@ -218,6 +231,8 @@ impl World {
             }
         }
 
+        // In a disaster in which nodes have different histories of the metadata, they agree on
+        // nothing.
         if self.has_two_histories {
             return;
         }
@@ -226,10 +241,16 @@ impl World {
         self.check_alarms();
         self.shared.deliveries.borrow_mut().check(|tp| self.metadata.leader(tp));
         if self.site.features.tiering {
-            self.bucket.check(&self.machines, &self.replicas, &self.shared.known.borrow(), false);
+            let is_final = false;
+            self.bucket.check(
+                &self.machines,
+                &self.replicas,
+                &self.shared.known.borrow(),
+                is_final,
+            );
         }
         if self.site.features.compaction {
-            self.audit();
+            self.check_compacted_replicas();
         }
         if self.site.features.racks {
             self.check_racks();
@@ -240,8 +261,10 @@ impl World {
     pub(super) async fn join(&self, clients: Vec<JoinHandle<()>>) {
         for client in clients {
             match timeout(END_MAX, client).await {
-                Err(_) => self.event_log.report("a client does not finish"),
-                Ok(Err(error)) => self.event_log.report(format!("a client has failed: {error}")),
+                Err(_) => self.event_log.report_violation("a client does not finish"),
+                Ok(Err(error)) => {
+                    self.event_log.report_violation(format!("a client has failed: {error}"))
+                }
                 Ok(Ok(())) => {}
             }
         }

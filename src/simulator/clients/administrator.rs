@@ -25,7 +25,7 @@ const CREATION_LIMIT_MS: u64 = 15_000;
 /// Changes the cluster until the run is over.
 pub(super) async fn run(mut client: Client) {
     while !client.is_over() {
-        client.pause(PAUSE_MS).await;
+        client.pause_up_to(PAUSE_MS).await;
         let changed = match client.random.below(9) {
             0 => create(&mut client, SCRATCH).await,
             1 => create_lasting_topic(&mut client).await,
@@ -43,7 +43,7 @@ pub(super) async fn run(mut client: Client) {
 
 /// Creates a topic that must be there at the end, if the cluster says that it is.
 async fn create_lasting_topic(client: &mut Client) -> Result<(), ClientError> {
-    let number = client.shared.kept.borrow().len();
+    let number = client.shared.created_topics.borrow().len();
     if number < KEPT_MAX {
         let name = format!("kept-{number}");
         match create(client, &name).await {
@@ -51,7 +51,7 @@ async fn create_lasting_topic(client: &mut Client) -> Result<(), ClientError> {
             Err(ClientError::Api(error)) if error.code == ErrorCode::TopicAlreadyExists => {}
             created => created?,
         }
-        client.shared.kept.borrow_mut().push(name);
+        client.shared.created_topics.borrow_mut().push(name);
     }
     Ok(())
 }
@@ -65,7 +65,7 @@ pub(crate) async fn create_at_node(shared: Shared, node: NodeId, topic: String) 
     let code = answer.as_ref().map(|answer| answer.topics[0].error_code);
     shared.event_log.note(format!("node {node} is asked for {topic}, and says {code:?}"));
     if matches!(code, Ok(0)) {
-        shared.kept.borrow_mut().push(topic);
+        shared.created_topics.borrow_mut().push(topic);
     }
 }
 

@@ -1,4 +1,6 @@
-//! Writes values and tombstones for a few keys to the compacted topic, in transactions of which many abort.
+//! A simulated client that writes values and tombstones for a few keys to the compacted topic, in
+//! transactions of which many abort. It tells the [`crate::ledger`], the model of that topic's
+//! expected content, what it commits.
 
 use super::transactions::{self, Producer};
 use super::{Client, LEDGER};
@@ -18,13 +20,13 @@ const KEYS: usize = 24;
 pub(super) async fn run(mut client: Client) {
     let mut next_value = 0;
     loop {
-        client.pause(200).await;
+        client.pause_up_to(200).await;
         let Ok(mut producer) = transactions::begin(&mut client).await else { continue };
         if client.is_over() {
             return;
         }
         while !client.is_over() {
-            client.pause(PAUSE_MS).await;
+            client.pause_up_to(PAUSE_MS).await;
             let Ok(next) = run_transaction(&mut client, producer, &mut next_value).await else {
                 break;
             };
@@ -34,7 +36,8 @@ pub(super) async fn run(mut client: Client) {
     }
 }
 
-/// Runs one transaction. Returns the producer id and epoch for the next one.
+/// Runs one transaction of one or two batches, and commits or aborts it. Returns the producer id
+/// and epoch for the next transaction. `next_value` numbers the values, so that each is unique.
 async fn run_transaction(
     client: &mut Client,
     producer: Producer,
@@ -44,12 +47,14 @@ async fn run_transaction(
     for _ in 0..=client.random.below(2) {
         let sequence = entries.len() as i32;
         entries.extend(write(client, producer, sequence, next_value).await?);
-        client.pause(OPEN_MS).await;
+        client.pause_up_to(OPEN_MS).await;
     }
 
     let commits = client.random.below(5) < 3;
-    let number =
-        if commits { Some(client.shared.ledger.borrow_mut().decide(entries)) } else { None };
+    // Tell the model before the commit is sent: a reader may see the records before the response
+    // comes.
+    let transaction_number =
+        if commits { Some(client.shared.ledger.borrow_mut().expect_commit(entries)) } else { None };
     let next = if commits || client.random.below(4) > 0 {
         transactions::end(client, &transactions::end_request(client, producer, commits)).await?
     } else {
@@ -57,14 +62,15 @@ async fn run_transaction(
         transactions::begin(client).await?
     };
 
-    if let Some(number) = number {
-        client.shared.ledger.borrow_mut().confirm(number);
+    if let Some(transaction_number) = transaction_number {
+        client.shared.ledger.borrow_mut().confirm(transaction_number);
     }
     client.shared.event_log.count(if commits { Event::Commit } else { Event::Abort }, 1);
     Ok(next)
 }
 
-/// Writes one batch, and returns its records.
+/// Writes one batch of one to three random records, and returns them with their offsets. A
+/// tombstone is returned with the empty value.
 async fn write(
     client: &mut Client,
     producer: Producer,

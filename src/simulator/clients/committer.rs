@@ -34,19 +34,22 @@ pub(super) async fn run(mut client: Client) {
     }
     for group in &mut groups {
         while !group.read(&mut client).await {
-            client.pause(PAUSE_MS).await;
+            client.pause_up_to(PAUSE_MS).await;
         }
     }
 }
 
 impl Group {
-    /// Commits offsets until a request has no response, or the run is over.
+    /// Commits ever higher offsets, and reads the last one back before each commit. Returns when a
+    /// commit has no response, or the run is over.
     async fn commit(&mut self, client: &mut Client) {
         while !client.is_over() {
             client.rest(PAUSE_MS).await;
             if self.read(client).await {
                 client.succeeded();
             }
+            // A single node has no other clients with group members, so now and then this one
+            // joins.
             if client.shared.site.features.single_node && client.random.below(12) == 0 {
                 self.had_member = true;
                 member::join_once(client, &self.name).await;
@@ -59,11 +62,13 @@ impl Group {
             let Ok(answer) = answer else { return };
             match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
                 Some(ErrorCode::None) => self.acknowledged = self.tried,
+                // A member that has not left keeps clients outside the group from committing.
                 Some(ErrorCode::UnknownMemberId) if self.had_member => {}
                 Some(code) if code.is_retriable() => {}
-                code => {
-                    client.shared.event_log.report(format!("{} got the error {code:?}", self.name))
-                }
+                code => client
+                    .shared
+                    .event_log
+                    .report_violation(format!("{} got the error {code:?}", self.name)),
             }
         }
     }
@@ -79,7 +84,7 @@ impl Group {
 
         let offset = answer.topics[0].partitions[0].committed_offset.max(0);
         if !(self.acknowledged..=self.tried).contains(&offset) {
-            client.shared.event_log.report(format!(
+            client.shared.event_log.report_violation(format!(
                 "{} reads the committed offset {offset}; {} was acknowledged, and {} was tried",
                 self.name, self.acknowledged, self.tried
             ));

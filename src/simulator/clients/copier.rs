@@ -19,24 +19,26 @@ pub(super) const ID: &str = "copier";
 /// The pause between two transactions, in milliseconds.
 const PAUSE_MS: usize = 800;
 
-/// Copies until the run is over and nothing is left.
+/// Copies `INPUT` to `OUTPUT` until the run is over and nothing is left. Each round of the outer
+/// loop acts like a restart: it initializes the producer, and reads the committed position.
 pub(super) async fn run(mut client: Client) {
     let input = TopicPartition::new(INPUT, 0);
     // The last position that is known to be committed.
     let mut last_position = 0;
     let mut last_end = None;
     loop {
-        client.pause(PAUSE_MS).await;
+        client.pause_up_to(PAUSE_MS).await;
         let Ok(mut producer) = begin(&mut client).await else { continue };
         let Ok(mut position) = position(&mut client).await else { continue };
         if position < last_position {
             let text = format!("the offset of {ID} went back from {last_position} to {position}");
-            client.shared.event_log.report(text);
+            client.shared.event_log.report_violation(text);
         }
 
         loop {
             last_position = position;
-            let is_drained = client.is_over() && client.shared.is_fed.get();
+            // Evaluated before the fetch, so that an empty fetch really shows the end of the input.
+            let is_input_final = client.is_over() && client.shared.is_input_complete.get();
             match copy(&mut client, producer, position, &mut last_end).await {
                 Ok(Some((next, successor))) => {
                     position = next;
@@ -44,7 +46,9 @@ pub(super) async fn run(mut client: Client) {
                     client.succeeded();
                 }
                 // A new leader may not know yet that its last records are committed, and returns none.
-                Ok(None) if is_drained && position >= client.shared.known.borrow().end(&input) => {
+                Ok(None)
+                    if is_input_final && position >= client.shared.known.borrow().end(&input) =>
+                {
                     return;
                 }
                 Ok(None) => client.succeeded(),
@@ -80,7 +84,8 @@ async fn copy(
     last_end: &mut Option<EndTxnRequest>,
 ) -> Result<Option<(Offset, Producer)>, ClientError> {
     let input = TopicPartition::new(INPUT, 0);
-    let partition = client.fetch(&input, from, true).await?;
+    let read_committed = true;
+    let partition = client.fetch(&input, from, read_committed).await?;
     let (mut input_records, _) = records::read(&partition, from).map_err(ClientError::Protocol)?;
     // At the end of a run there are no faults, so the remaining records are copied in large transactions.
     input_records.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
@@ -89,7 +94,10 @@ async fn copy(
 
     let values = input_records.iter().map(|(_, value)| value);
     let (id, epoch) = producer;
-    let batch = records::write(&[], values, (id, epoch, 0), true, client.clock.now());
+    let sequence = 0;
+    let is_transactional = true;
+    let batch =
+        records::write(&[], values, (id, epoch, sequence), is_transactional, client.clock.now());
     transactions::write(client, OUTPUT, batch).await?;
     if client.random.below(5) == 0
         && let Some(late) = last_end.take()
@@ -100,11 +108,14 @@ async fn copy(
     }
 
     commit_offset(client, producer, next).await?;
+
+    // One transaction in ten aborts. The checker hears of a commit before it is sent, because a
+    // reader may see the records before the response comes.
     let committed = client.random.below(10) > 0;
     if committed {
         let mut known = client.shared.known.borrow_mut();
         for (_, value) in &input_records {
-            known.decide(value);
+            known.expect_commit(value);
         }
     }
     let request = transactions::end_request(client, producer, committed);
@@ -138,7 +149,8 @@ async fn commit_offset(
     };
 
     retry(client, async |client| {
-        let answer = ask(client, CoordinatorKind::Group, &request, 5).await?;
+        let version = 5;
+        let answer = ask(client, CoordinatorKind::Group, &request, version).await?;
         ClientError::check(answer.topics[0].partitions[0].error_code, None)
     })
     .await

@@ -66,21 +66,26 @@ pub(super) const CLIENTS: NodeId = 100;
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) event_log: EventLog,
+    /// The records that clients have seen or had acknowledged.
     pub(super) known: Rc<RefCell<KnownRecords>>,
+    /// The expected content of the compacted topic.
     pub(super) ledger: Rc<RefCell<Ledger>>,
+    /// What the share group's members were given.
     pub(super) deliveries: Rc<RefCell<Deliveries>>,
+    /// What the members of the consumer groups have consumed and committed.
     pub(super) groups: Rc<RefCell<Groups>>,
     host: Host,
     pub(super) site: Rc<Site>,
+    /// The changes of settings that were asked for.
     pub(super) changes: Rc<RefCell<tuner::Changes>>,
     /// The topics whose creation was acknowledged, and that nobody deletes.
-    pub(super) kept: Rc<RefCell<Vec<String>>>,
+    pub(super) created_topics: Rc<RefCell<Vec<String>>>,
     /// The ids that producers without transactions have got.
     producer_ids: Rc<RefCell<BTreeSet<i64>>>,
     /// Set when the clients are to end.
     pub(super) is_over: Rc<Cell<bool>>,
     /// Set when no more input comes for the client that copies records.
-    pub(super) is_fed: Rc<Cell<bool>>,
+    pub(super) is_input_complete: Rc<Cell<bool>>,
     /// Set when the share group is done with all records.
     pub(super) is_drained: Rc<Cell<bool>>,
     /// The successes of each client.
@@ -98,10 +103,10 @@ impl Shared {
             site: Rc::new(site.clone()),
             groups: Rc::default(),
             changes: Rc::default(),
-            kept: Rc::default(),
+            created_topics: Rc::default(),
             producer_ids: Rc::default(),
             is_over: Rc::default(),
-            is_fed: Rc::default(),
+            is_input_complete: Rc::default(),
             is_drained: Rc::default(),
             progress: Rc::default(),
         }
@@ -179,12 +184,14 @@ impl Client {
     fn expect_retriable(&self, subject: impl Display, code: i16) {
         let code = ErrorCode::from_code(code);
         if self.shared.site.features.single_node && !code.is_some_and(ErrorCode::is_retriable) {
-            self.shared.event_log.report(format!("{} got {code:?} for {subject}", self.name));
+            self.shared
+                .event_log
+                .report_violation(format!("{} got {code:?} for {subject}", self.name));
         }
     }
 
     /// Waits for a random time of less than `max_ms`.
-    async fn pause(&mut self, max_ms: usize) {
+    async fn pause_up_to(&mut self, max_ms: usize) {
         let pause = Duration::from_millis(self.random.below(max_ms) as u64);
         tokio::time::sleep(pause).await;
     }
@@ -195,7 +202,7 @@ impl Client {
         let Features { share_group, directories, compaction, tiering, racks, .. } =
             self.shared.site.features;
         let has_feature = share_group || directories || compaction || tiering || racks;
-        self.pause(if has_feature { 2 * max_ms } else { max_ms }).await;
+        self.pause_up_to(if has_feature { 2 * max_ms } else { max_ms }).await;
     }
 
     /// Sends a request to the coordinator of `key`, once.
@@ -257,7 +264,7 @@ impl Client {
                 None => {}
             }
             self.cluster.forget_leader(tp);
-            self.pause(200).await;
+            self.pause_up_to(200).await;
         }
     }
 
@@ -287,8 +294,11 @@ impl Client {
         self.fetch_waiting(tp, offset, committed, 0).await
     }
 
-    /// Like `fetch`, and waits up to `wait_ms` for records. Only a fetch that has waited is served
-    /// from memory. Also checks that the broker serves nothing beyond what readers may see.
+    /// Fetches records from `offset` on, and waits up to `wait_ms` for some. Waiting matters
+    /// because a broker serves only such fetches from memory. `committed` asks for
+    /// `read_committed`. An error of the partition is returned as an error.
+    ///
+    /// Also reports a violation if the broker serves a batch that the reader may not see yet.
     async fn fetch_waiting(
         &mut self,
         tp: &TopicPartition,
@@ -314,9 +324,9 @@ impl Client {
 
         let limit = if committed { partition.last_stable_offset } else { partition.high_watermark };
         if let Some(last) = records::last_batch(&partition).filter(|last| *last >= limit) {
-            self.shared
-                .event_log
-                .report(format!("{tp}@{last} is served, but readers must stop at {limit}"));
+            self.shared.event_log.report_violation(format!(
+                "{tp}@{last} is served, but readers must stop at {limit}"
+            ));
         }
         Ok(partition)
     }
@@ -325,8 +335,8 @@ impl Client {
 /// The tasks of the clients, in the order in which they end.
 pub(super) struct Running {
     /// The clients that end when they are told that the run is over.
-    pub(super) first: Vec<JoinHandle<()>>,
-    /// The client that transactionally copies the records that the clients in `first` have written.
+    pub(super) ordinary: Vec<JoinHandle<()>>,
+    /// The client that transactionally copies the records that the `ordinary` clients have written.
     pub(super) copier: JoinHandle<()>,
     /// The members of the consumer groups, which run until their groups have settled.
     pub(super) members: Vec<JoinHandle<()>>,
@@ -334,11 +344,14 @@ pub(super) struct Running {
     pub(super) workers: Vec<JoinHandle<()>>,
 }
 
-/// Starts the clients that every run has, and those of the cluster's features.
+/// Starts the clients that every run has, and those of the cluster's features. Each gets its seed
+/// from `random`, so their order matters.
 pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     let mut client = |name| Client::new(name, random.next_u64(), shared);
     let first_of = |topic| TopicPartition::new(topic, 0);
     let features = shared.site.features;
+
+    // The partitions to which the two ordinary producers write.
     let apples = vec![first_of("apples"), TopicPartition::new("apples", 1)];
     let mut fruit = vec![first_of("apples"), first_of(PEARS)];
     if features.racks {
@@ -348,31 +361,41 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
         fruit.push(first_of(PLUMS));
     }
 
-    let mut first = vec![
+    let read_uncommitted = false;
+    let read_committed = true;
+    let mut ordinary = vec![
         task::spawn(producer::run(client("producer-1"), apples)),
         task::spawn(producer::run(client("producer-2"), fruit)),
         task::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
-        task::spawn(reader::run(client("reader-1"), first_of("apples"), false)),
-        task::spawn(reader::run(client("reader-2"), first_of(PEARS), false)),
-        task::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
+        task::spawn(reader::run(client("reader-1"), first_of("apples"), read_uncommitted)),
+        task::spawn(reader::run(client("reader-2"), first_of(PEARS), read_uncommitted)),
+        task::spawn(reader::run(client("reader-3"), first_of(OUTPUT), read_committed)),
         task::spawn(committer::run(client("committer"))),
     ];
+
+    // The administrator changes topics and replicas, the mover moves replicas between disks, the
+    // tuner changes settings, the undoer deletes and restores, and bookkeepers write to the
+    // compacted topic.
     if !features.single_node && !features.disaster {
-        first.push(task::spawn(administrator::run(client("administrator"))));
+        ordinary.push(task::spawn(administrator::run(client("administrator"))));
     }
     if features.directories {
-        first.push(task::spawn(mover::run(client("mover"))));
+        ordinary.push(task::spawn(mover::run(client("mover"))));
     }
     if features.settings {
-        first.push(task::spawn(tuner::run(client("tuner"))));
+        ordinary.push(task::spawn(tuner::run(client("tuner"))));
     }
     if features.undo {
-        first.push(task::spawn(undoer::run(client("undoer"))));
+        ordinary.push(task::spawn(undoer::run(client("undoer"))));
     }
     if features.compaction {
-        first.push(task::spawn(bookkeeper::run(client("bookkeeper-1"))));
-        first.push(task::spawn(bookkeeper::run(client("bookkeeper-2"))));
-        first.push(task::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
+        ordinary.push(task::spawn(bookkeeper::run(client("bookkeeper-1"))));
+        ordinary.push(task::spawn(bookkeeper::run(client("bookkeeper-2"))));
+        ordinary.push(task::spawn(reader::run(
+            client("reader-4"),
+            first_of(LEDGER),
+            read_committed,
+        )));
     }
 
     let mut workers = Vec::new();
@@ -383,5 +406,5 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     }
     let copier = task::spawn(copier::run(client(copier::ID)));
     let members = if features.groups { consumer::start(random, shared) } else { Vec::new() };
-    Running { first, copier, members, workers }
+    Running { ordinary, copier, members, workers }
 }

@@ -16,7 +16,7 @@ pub(super) async fn run(mut client: Client) {
     let mut tps = topics::partitions(&client.shared.site);
     tps.extend(INTERNAL.map(|topic| TopicPartition::new(topic, 0)));
     while !client.is_over() {
-        client.pause(PAUSE_MS).await;
+        client.pause_up_to(PAUSE_MS).await;
         let node = 1 + client.random.below(NODES as usize) as NodeId;
         let disk = *client.random.one(&DISKS);
         let tp = client.random.one(&tps).clone();

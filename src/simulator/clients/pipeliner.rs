@@ -46,13 +46,13 @@ pub(crate) async fn run(mut client: Client, tp: TopicPartition, receipts: Rc<Ref
                 receipts.borrow().give_up(&tp, id, code);
                 break;
             }
-            client.pause(PAUSE_MS).await;
+            client.pause_up_to(PAUSE_MS).await;
         }
     }
 }
 
-/// Sends batches until all count as delivered, or the oldest is refused for good. Adds each
-/// delivered record to `receipts`.
+/// Sends `batches` until all count as delivered, or the oldest is refused for good. Adds each
+/// delivered record to `receipts`, the list of records that the cluster must still have in the end.
 async fn deliver(
     client: &mut Client,
     tp: &TopicPartition,
@@ -60,8 +60,12 @@ async fn deliver(
     receipts: &RefCell<Receipts>,
 ) -> Result<(), ErrorCode> {
     loop {
+        // Note how many disasters had destroyed records when the batches were sent. Only a later
+        // disaster can excuse their loss.
         let mut losses = 0;
         let answers = send(client, tp, &batches, || losses = receipts.borrow().losses()).await;
+        // Count the risky case: a producer's very first batch is refused while later ones are in
+        // flight.
         if batches[0].sequence == 0 && answers.len() > 1 && answers[0].is_err() {
             client.shared.event_log.count(Event::RefusedFirstBatch, 1);
         }
@@ -72,16 +76,19 @@ async fn deliver(
             receipts.borrow_mut().add(tp, batch.value, answer.ok(), losses);
             client.succeeded();
         }
+
+        // Look at the answer for the oldest batch that is not delivered yet.
         match answers.get(delivered) {
             Some(Err(code)) if !code.is_retriable() => return Err(*code),
             _ if batches.is_empty() => return Ok(()),
             _ => client.cluster.forget_leader(tp),
         }
-        client.pause(if answers.is_empty() { PAUSE_MS / 2 } else { GAP_MS / 3 }).await;
+        client.pause_up_to(if answers.is_empty() { PAUSE_MS / 2 } else { GAP_MS / 3 }).await;
     }
 }
 
-/// Sends all batches before it reads a response. Returns the responses up to the first that does not come.
+/// Sends all `batches` before it reads a response. Returns the offset or the error of each, up to
+/// the first response that does not come. Calls `on_connected` just before the first batch is sent.
 async fn send(
     client: &mut Client,
     tp: &TopicPartition,
@@ -96,7 +103,7 @@ async fn send(
 
     for batch in batches {
         if !in_flight.is_empty() {
-            client.pause(GAP_MS).await;
+            client.pause_up_to(GAP_MS).await;
         }
         let request = produce(&tp.topic, tp.partition, batch.bytes.clone());
         let Ok(answer) = connection.start(&request, PRODUCE) else { break };

@@ -10,7 +10,8 @@ use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 /// The pause between two batches, in milliseconds.
 const PAUSE_MS: usize = 600;
 
-/// Produces to `tps` until the run is over.
+/// Produces batches of one to four unique values to random partitions of `tps`, until the run is
+/// over. Tells the checker `known` of each acknowledged record, which must never be lost.
 pub(super) async fn run(mut client: Client, tps: Vec<TopicPartition>) {
     let Some(producer_id) = new_producer(&mut client).await else { return };
     let mut sequences: BTreeMap<TopicPartition, i32> = BTreeMap::new();
@@ -46,11 +47,14 @@ pub(super) async fn new_producer(client: &mut Client) -> Option<i64> {
             Ok(answer) if answer.error_code == 0 => {
                 let id = answer.producer_id;
                 if !client.shared.producer_ids.borrow_mut().insert(id) {
-                    client.shared.event_log.report(format!("the producer id {id} is used twice"));
+                    client
+                        .shared
+                        .event_log
+                        .report_violation(format!("the producer id {id} is used twice"));
                 }
                 return Some(id);
             }
-            _ => client.pause(200).await,
+            _ => client.pause_up_to(200).await,
         }
     }
     None
@@ -74,7 +78,7 @@ async fn send(
         Err(code) => {
             let name = client.name;
             let text = format!("{name} got {code:?} for {tp}, {values:?}, sequence {sequence}");
-            client.shared.event_log.report(text);
+            client.shared.event_log.report_violation(text);
             None
         }
     }

@@ -1,4 +1,5 @@
-//! A consumer that reads a partition, and sometimes starts over.
+//! A simulated consumer that reads a partition, and sometimes starts over. It passes all that it
+//! reads to the checkers: `ledger` for the compacted topic, and `known` for any other.
 
 use super::topics::is_tiered;
 use super::{Client, LEDGER, records};
@@ -15,15 +16,19 @@ pub(super) async fn run(mut client: Client, tp: TopicPartition, committed: bool)
     let mut position: Offset = 0;
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
-        position = position.max(client.shared.known.borrow().deleted(&tp));
+        // Skip the records whose deletion a client has requested.
+        position = position.max(client.shared.known.borrow().first_undeleted(&tp));
         let Ok(partition) = client.fetch_waiting(&tp, position, committed, WAIT_MS).await else {
-            // Skips the records of a lost object-store object. Those after it must be readable again.
+            // If the simulated object store has lost the object with these records, skip them.
+            // Those after it must be readable again. After any other error the position stays.
             position = client.shared.known.borrow().next_readable(&tp, position);
             continue;
         };
 
         match records::read(&partition, position) {
-            Err(error) => client.shared.event_log.report(format!("{tp}@{position}: {error}")),
+            Err(error) => {
+                client.shared.event_log.report_violation(format!("{tp}@{position}: {error}"))
+            }
             Ok((found, next)) if tp.topic == LEDGER => {
                 client.shared.ledger.borrow_mut().check(client.name, position..next, &found);
                 position = next;

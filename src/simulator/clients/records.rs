@@ -51,8 +51,9 @@ pub(crate) fn read(
     parse(partition.records.as_deref().unwrap_or_default(), aborted, from)
 }
 
-/// Like `read`, for bare batches. `aborted` has the first offset and the producer of each aborted
-/// transaction, whose records are left out.
+/// Decodes `batches` as a consumer does. Returns the offset and value of each record from the
+/// offset `from` on, and the offset to continue with. `aborted` has the first offset and the
+/// producer of each aborted transaction, whose records are left out.
 ///
 /// # Errors
 /// The bytes are not valid records.
@@ -87,7 +88,8 @@ pub(crate) fn parse(
             continue;
         }
 
-        let payload = batch.payload(1 << 20).map_err(|error| error.to_string())?;
+        let bytes_max = 1 << 20;
+        let payload = batch.payload(bytes_max).map_err(|error| error.to_string())?;
         for record in payload.records() {
             let record = record.map_err(|error| error.to_string())?;
             let value = String::from_utf8_lossy(record.value.unwrap_or_default());

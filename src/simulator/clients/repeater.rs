@@ -33,9 +33,10 @@ pub(crate) async fn deliver(client: &mut Client, Sent(batches): &Sent) {
             Ok(offset) => {
                 client.shared.known.borrow_mut().learn(&tp, offset, value, "acknowledged")
             }
-            Err(code) => {
-                client.shared.event_log.report(format!("{value} is refused with {code:?}"))
-            }
+            Err(code) => client
+                .shared
+                .event_log
+                .report_violation(format!("{value} is refused with {code:?}")),
         }
     }
 }

@@ -90,13 +90,14 @@ pub(crate) async fn create_until_done(client: &mut Client, request: &CreateTopic
         if code == 0 || code == ErrorCode::TopicAlreadyExists.code() {
             break;
         }
-        client.pause(200).await;
+        client.pause_up_to(200).await;
     }
 }
 
-/// Draws the settings of a topic, as far as they vary between runs.
+/// Draws the settings of `topic` for this run. They depend on the topic's role, which its constant
+/// describes, and on the run's features.
 fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'static str)> {
-    let settings: &[_] = match topic {
+    let fixed: &[_] = match topic {
         LEDGER if client.shared.site.features.tombstones => &[
             ("cleanup.policy", "compact"),
             ("segment.ms", "1500"),
@@ -110,9 +111,11 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
         PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
         _ => &[],
     };
-    let mut settings = settings.to_vec();
+    let mut settings = fixed.to_vec();
 
     if client.shared.site.features.tables {
+        // An Iceberg table has either the last value of each key, or all records as bytes. Some
+        // runs give the compacted topic the latter; the drawn `segment.ms` serves as the coin.
         let keeps_last_values = topic == LEDGER && !settings.contains(&("segment.ms", "12000"));
         settings.push(("iceberg.mode", if keeps_last_values { "last" } else { "bytes" }));
     }
@@ -122,7 +125,8 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
             *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
         settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
     }
-    // With tiering, the input topic is diskless; the output and the reassigned topic each are in half of the runs.
+    // A diskless topic writes its batches straight to the object store. With tiering, `INPUT`
+    // always is diskless, and `PEARS` and `OUTPUT` each are in half of the runs.
     if client.shared.site.features.tiering
         && (topic == INPUT || ([PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0))
     {
@@ -142,7 +146,7 @@ fn creation_request(
     let mut request = create(topic, count, &settings);
     let created = &mut request.topics[0];
     created.replication_factor = if client.shared.site.features.single_node { 1 } else { replicas };
-    if let Some(node) = client.shared.site.sole_keeper
+    if let Some(node) = client.shared.site.unreplicated_node
         && topic == PLUMS
     {
         created.num_partitions = -1;
@@ -163,6 +167,6 @@ pub(crate) async fn set(
         settings::change(kind.0, name, settings.iter().map(|(key, value)| (*key, Some(*value))));
     let request = settings::alter_request(vec![change]);
     while client.cluster.call(&request).await.is_err() {
-        client.pause(200).await;
+        client.pause_up_to(200).await;
     }
 }

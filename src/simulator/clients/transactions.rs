@@ -98,7 +98,7 @@ pub(super) async fn retry<T>(
             Err(ClientError::Api(error)) if !error.code.is_retriable() => {
                 return Err(ClientError::api(error.code.code(), None));
             }
-            Err(_) => client.pause(200).await,
+            Err(_) => client.pause_up_to(200).await,
             done => return done,
         }
     }

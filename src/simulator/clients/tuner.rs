@@ -66,7 +66,8 @@ impl Changes {
     }
 }
 
-/// Changes settings until the run is over.
+/// Sets or deletes random settings through random nodes, until the run is over. Notes in
+/// `shared.changes` which values each setting may have in the end.
 pub(super) async fn run(mut client: Client) {
     while !client.is_over() {
         let node = 1 + client.random.below(NODES as usize) as NodeId;
@@ -76,7 +77,8 @@ pub(super) async fn run(mut client: Client) {
         let request = alter_request(vec![change(kind.0, &name, [(key, value)])]);
 
         if let Ok(connection) = client.shared.connect(node, TIME_LIMIT_MS).await {
-            let answer = connection.send(&request, 1).await;
+            let version = 1;
+            let answer = connection.send(&request, version).await;
             let code = answer.map(|answer| answer.responses[0].error_code).ok();
             client.shared.event_log.note(format!("{key} of {name:?} becomes {value:?}: {code:?}"));
 
@@ -87,10 +89,11 @@ pub(super) async fn run(mut client: Client) {
                 client.shared.event_log.count(Event::Setting, 1);
                 client.succeeded();
             } else {
+                // A change that has failed or timed out may still take effect.
                 allowed.unanswered.push(value);
             }
         }
-        client.pause(PAUSE_MS).await;
+        client.pause_up_to(PAUSE_MS).await;
     }
 }
 

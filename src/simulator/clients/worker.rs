@@ -1,7 +1,9 @@
 //! A member of the share group. It accepts most records, releases or rejects some, and always releases a few poison
 //! records. Sometimes it acknowledges after its lock has expired, or not at all.
 //!
-//! Once it has an assignment it fetches from all partitions of the group, so that the members compete for records.
+//! Once it has an assignment it fetches from all partitions of the group, so that the members
+//! compete for records. It tells [`crate::deliveries`] what it gets and acknowledges, which checks
+//! the rules of delivery.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,7 +64,7 @@ pub(super) async fn run(client: Client) {
     let mut next_heartbeat = Instant::now();
     while !worker.client.shared.is_drained.get() {
         let is_hurried = worker.client.is_over();
-        worker.client.pause(if is_hurried { LAST_PAUSE_MS } else { PAUSE_MS }).await;
+        worker.client.pause_up_to(if is_hurried { LAST_PAUSE_MS } else { PAUSE_MS }).await;
         if !worker.is_assigned || Instant::now() >= next_heartbeat {
             // After an error the next loop iteration tries again.
             let _ = worker.heartbeat().await;
@@ -79,7 +81,8 @@ pub(super) async fn run(client: Client) {
 }
 
 impl Worker {
-    /// Joins the share group or stays in it, and records the group's start offsets.
+    /// Joins the share group or stays in it. Then asks for the group's start offsets, before which
+    /// all records are done, and passes them to the checker.
     async fn heartbeat(&mut self) -> Result<(), ClientError> {
         let topics = self.tps.iter().map(|tp| tp.topic.clone());
         let request = ShareGroupHeartbeatRequest {
@@ -93,6 +96,7 @@ impl Worker {
         let answer =
             self.client.ask_coordinator(CoordinatorKind::Group, GROUP, &request, 1).await?;
         if let Err(error) = ClientError::check(answer.error_code, None) {
+            // The coordinator no longer knows this member, so it joins anew.
             if !error.is_retriable() {
                 self.member_epoch = 0;
                 self.is_assigned = false;
@@ -137,7 +141,7 @@ impl Worker {
         match self.client.random.below(60) {
             0 | 1 => return Ok(()),
             2 => tokio::time::sleep(Duration::from_millis(LOCK_MS + 100)).await,
-            _ => self.client.pause(100).await,
+            _ => self.client.pause_up_to(100).await,
         }
         let result = self.acknowledge(&connection, &fetch, &batches).await;
         // This error says that the member had lost its locks, so nothing has taken effect.
@@ -146,6 +150,8 @@ impl Worker {
         }
 
         let mut deliveries = self.client.shared.deliveries.borrow_mut();
+        // An acknowledgement may have taken effect even without a good response, so the record may
+        // be done. But only a confirmed acceptance forbids another delivery.
         for batch in &batches {
             for (offset, kind) in (batch.first_offset..).zip(&batch.acknowledge_types) {
                 if [ACCEPT, REJECT].contains(kind) {
@@ -163,7 +169,8 @@ impl Worker {
         self.client.cluster.topic_id(&tp.topic).unwrap_or(Uuid::ZERO)
     }
 
-    /// Sends a ShareFetch, and returns the partition's part of the response; none if the response has no such part.
+    /// Sends a ShareFetch for the partition of `fetch`, and returns that partition's part of the
+    /// response; `None` if the response has no such part.
     async fn fetch(
         &mut self,
         connection: &Connection,
@@ -172,6 +179,8 @@ impl Worker {
         // The session is put back only after a good response; otherwise the next fetch opens a new
         // one.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
+        // An existing session must forget the partitions of earlier fetches. Each topic has only
+        // one.
         let others = self.tps.iter().filter(|other| epoch > 0 && **other != fetch.tp);
         let forgotten = others.map(|other| ForgottenTopic {
             topic_id: self.topic_id(other),
@@ -198,6 +207,8 @@ impl Worker {
         };
 
         let answer = connection.send(&request, VERSION).await;
+        // A fetch without a response, or with a storage error, may have acquired records all the
+        // same. The checker counts it as a possible delivery.
         let mut deliveries = self.client.shared.deliveries.borrow_mut();
         let mut answer = answer.inspect_err(|_| deliveries.miss(fetch))?;
         ClientError::check(answer.error_code, None)?;
@@ -213,8 +224,8 @@ impl Worker {
         result.map(|()| partition)
     }
 
-    /// Notes and checks the records that the member has acquired, and draws how it acknowledges
-    /// each.
+    /// Passes the records that the member has acquired to the checkers, and draws how it
+    /// acknowledges each. Returns the acknowledgements.
     fn process(&mut self, fetch: &Fetch, partition: &PartitionData) -> Vec<AcknowledgementBatch> {
         let Client { name, random, shared, .. } = &mut self.client;
         let tp = &fetch.tp;
@@ -222,35 +233,43 @@ impl Worker {
         let values = match records::parse(&partition.records, Vec::new(), 0) {
             Ok((values, _)) => BTreeMap::from_iter(values),
             Err(error) => {
-                shared.event_log.report(format!("{name} gets damaged records of {tp}: {error}"));
+                shared
+                    .event_log
+                    .report_violation(format!("{name} gets damaged records of {tp}: {error}"));
                 return Vec::new();
             }
         };
 
-        let mut decide = |offset: Offset, count: i16| {
-            let Some(value) = values.get(&offset) else { return GAP };
-            match &*tp.topic {
-                LEDGER => shared.ledger.borrow_mut().check_record(name, offset, value),
-                _ => shared.known.borrow_mut().learn_committed(tp, offset, value, "delivered"),
-            }
-            shared.deliveries.borrow_mut().deliver(fetch, offset, count);
-            match random.below(40) {
-                _ if offset % POISON == 0 => RELEASE,
-                0 | 1 => RELEASE,
-                2 => REJECT,
-                _ => ACCEPT,
-            }
-        };
+        let mut batches = Vec::new();
+        for range in &partition.acquired_records {
+            let mut acknowledge_types = Vec::new();
+            for offset in range.first_offset..=range.last_offset {
+                // An acquired offset without a record was a marker, or was aborted or compacted.
+                let Some(value) = values.get(&offset) else {
+                    acknowledge_types.push(GAP);
+                    continue;
+                };
+                match &*tp.topic {
+                    LEDGER => shared.ledger.borrow_mut().check_record(name, offset, value),
+                    _ => shared.known.borrow_mut().learn_committed(tp, offset, value, "delivered"),
+                }
+                shared.deliveries.borrow_mut().deliver(fetch, offset, range.delivery_count);
 
-        let batches = partition.acquired_records.iter().map(|range| AcknowledgementBatch {
-            first_offset: range.first_offset,
-            last_offset: range.last_offset,
-            acknowledge_types: (range.first_offset..=range.last_offset)
-                .map(|offset| decide(offset, range.delivery_count))
-                .collect(),
-            ..Default::default()
-        });
-        batches.collect()
+                acknowledge_types.push(match random.below(40) {
+                    _ if offset % POISON == 0 => RELEASE,
+                    0 | 1 => RELEASE,
+                    2 => REJECT,
+                    _ => ACCEPT,
+                });
+            }
+            batches.push(AcknowledgementBatch {
+                first_offset: range.first_offset,
+                last_offset: range.last_offset,
+                acknowledge_types,
+                ..Default::default()
+            });
+        }
+        batches
     }
 
     /// Sends a ShareAcknowledge for the partition of `fetch`, within the session with its node.
@@ -260,6 +279,8 @@ impl Worker {
         fetch: &Fetch,
         batches: &[AcknowledgementBatch],
     ) -> Result<(), ClientError> {
+        // The session is put back only after a good response; otherwise the next fetch opens a new
+        // one.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
         let partition = AcknowledgePartition {
             acknowledgement_batches: batches.to_vec(),

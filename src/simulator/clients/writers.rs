@@ -90,7 +90,7 @@ async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
             epoch += 1;
             sequences = [0; PARTITIONS as usize];
         }
-        client.pause(PAUSE_MS).await;
+        client.pause_up_to(PAUSE_MS).await;
     }
 }
 
@@ -109,7 +109,7 @@ async fn send(
         Err(code) => {
             let text =
                 format!("a producer got {code:?} for {tp}, epoch {epoch}, sequence {sequence}");
-            client.shared.event_log.report(text);
+            client.shared.event_log.report_violation(text);
             None
         }
     }
@@ -118,7 +118,7 @@ async fn send(
 /// Writes to the first partition in transactions. None stays open unless the task is aborted.
 async fn transact(mut client: Client, book: Rc<RefCell<Book>>) {
     loop {
-        client.pause(200).await;
+        client.pause_up_to(200).await;
         let Ok(mut producer) = transactions::begin(&mut client).await else { continue };
         loop {
             if client.is_over() {
@@ -127,7 +127,7 @@ async fn transact(mut client: Client, book: Rc<RefCell<Book>>) {
             let Ok(next) = transaction(&mut client, producer, &book).await else { break };
             producer = next;
             client.succeeded();
-            client.pause(CLOSED_MS).await;
+            client.pause_up_to(CLOSED_MS).await;
         }
     }
 }
@@ -146,7 +146,7 @@ async fn transaction(
         let count = batch.values.len() as i32;
         positions.push(add(client, book, batch, epoch, sequence).await?);
         sequence += count;
-        client.pause(OPEN_MS).await;
+        client.pause_up_to(OPEN_MS).await;
     }
     let commits = client.random.below(3) > 0;
     end(client, book, producer, &positions, commits).await
@@ -202,7 +202,7 @@ impl Teller {
     /// transaction that is still open.
     pub(crate) async fn write(&mut self) -> Result<(), ClientError> {
         let (id, epoch) = transactions::begin(&mut self.client).await?;
-        let batch = self.book.borrow_mut().draft_with_own_key(id);
+        let batch = self.book.borrow_mut().draft_with_unique_key(id);
         let position = add(&mut self.client, &self.book, batch, epoch, 0).await?;
         self.open = Some(((id, epoch), position));
         Ok(())

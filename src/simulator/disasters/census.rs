@@ -1,4 +1,5 @@
-//! Finds the records on a machine's disks by reading its files. It trusts no index and no checkpoint, and asks no node.
+//! Finds the records on a machine's disks by reading its files, to learn which of them have
+//! survived a simulated disaster. It trusts no index and no checkpoint, and asks no node.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +21,7 @@ pub(super) struct Census {
     pub(super) behind_damage: Values,
     /// The first missing offset of each gap in those logs.
     pub(super) gaps: Vec<(TopicPartition, Offset)>,
-    /// The records in strays, and in other folders beside the logs.
+    /// The records that are *set aside*: in stray logs, and in other folders that no node serves.
     pub(super) aside: Values,
 }
 
@@ -36,7 +37,8 @@ impl Census {
         census
     }
 
-    /// Adds the records in the topic's segments on one disk. Logs that await deletion do not count.
+    /// Sorts the records in the topic's segments on one disk into the sets of this census. Logs
+    /// that await deletion do not count.
     fn add_disk(&mut self, files: &dyn Files, disk: &str) {
         let mut last_folder = PathBuf::new();
         let mut next_offset = 0;
@@ -47,6 +49,7 @@ impl Census {
             if !text.contains(TOPIC) || !text.ends_with(names::LOG) || text.contains("-delete") {
                 continue;
             }
+            // The segments of one log come together and in order. Each log must begin at offset 0.
             if last_folder != folder {
                 last_folder = folder.to_owned();
                 next_offset = 0;

@@ -1,5 +1,11 @@
 //! Disasters in which the controllers have another history of the metadata than the one that the
 //! brokers' logs belong to.
+//!
+//! The *victims* are the controllers that lose their metadata, or get an old copy. As a majority
+//! they can form a *false quorum*. The *survivors* are the other nodes, which still have the true
+//! metadata. The operator rebuilds the quorum from their copies with `vltava storage recover`.
+//!
+//! The methods return `None` after a violated invariant, which ends the run.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -90,10 +96,11 @@ impl Disaster {
     /// nodes.
     pub(super) async fn erase_controllers(&mut self) -> Option<()> {
         let restarts = self.world.random.below(2);
-        self.roll(restarts).await?;
-        self.world.pause(3_000).await;
+        self.restart_brokers(restarts).await?;
+        self.world.pause_up_to(3_000).await;
 
         let victims = self.pick_victims();
+        // A victim that is a broker too mostly loses the disks with its partitions as well.
         let disks = if self.one_in(3) { &[] } else { self.world.site.disks() };
         self.leave_history();
         for node in &victims {
@@ -109,7 +116,7 @@ impl Disaster {
         if self.one_in(4) {
             // The operator knows of the loss, and starts no empty controller. The survivors serve on.
             self.world.network.repair();
-            self.world.pause(6_000).await;
+            self.world.pause_up_to(6_000).await;
         } else {
             self.expose_to_false_quorum(&victims, &survivors).await?;
         }
@@ -121,9 +128,10 @@ impl Disaster {
     pub(super) async fn start_old_controllers(&mut self) -> Option<()> {
         let copies = self.copy_disks();
         let restarts = 1 + self.world.random.below(2);
-        self.roll(restarts).await?;
+        self.restart_brokers(restarts).await?;
 
-        // Applications create internal topics, which the old copies may lack.
+        // The clients of an ordinary run create internal topics, which the old copies may lack. So
+        // with them, some node must keep the true metadata.
         let is_all_old = !self.has_applications && self.one_in(3);
         let victims = if is_all_old { self.others(&[]) } else { self.pick_victims() };
         self.leave_history();
@@ -132,6 +140,7 @@ impl Disaster {
             self.put_metadata(*node, &copies[*node]);
         }
 
+        // No node has the true metadata, so the operator recovers from the old copies.
         if is_all_old {
             self.start_all(1).await;
             self.world.run_for(2 * EXPOSURE).await;
@@ -153,6 +162,7 @@ impl Disaster {
     ) -> Option<()> {
         let topic_id = self.topic_id();
         let were_down = self.one_in(2);
+        // Keep the survivors out of the election: they are either down or cut off.
         for node in survivors {
             if were_down {
                 self.world.kill_node(*node);
@@ -163,10 +173,8 @@ impl Disaster {
             }
         }
 
-        let has_leader = |world: &World| {
-            victims.iter().any(|node| world.machines[*node].role() == Some("leader"))
-        };
-        // Each start raises the epoch, which so ends below, at or above the true one.
+        // Each start raises the epoch of the false quorum. With one to four starts, that epoch ends
+        // below, at or above the true one.
         for _ in 0..=self.world.random.below(4) {
             for node in victims {
                 self.world.kill_node(*node);
@@ -174,25 +182,30 @@ impl Disaster {
             for node in victims {
                 self.world.start(*node);
             }
-            self.wait(2 * EXPOSURE, has_leader).await;
-            self.world.pause(1_000).await;
+            self.wait(2 * EXPOSURE, |world| {
+                victims.iter().any(|node| world.machines[*node].role() == Some("leader"))
+            })
+            .await;
+            self.world.pause_up_to(1_000).await;
         }
 
         self.world.network.repair();
         self.cut_clients_off();
+        // The survivors meet the false quorum twice, with a restart after each time.
         for _ in 0..2 {
             self.start_all(1).await;
             self.world.run_for(EXPOSURE).await;
             for node in survivors {
-                self.end(*node).await;
+                self.stop_or_kill(*node).await;
             }
         }
 
         for machine in survivors.iter().map(|node| &self.world.machines[*node]) {
             if !topic_id.is_some_and(|id| knows_topic(machine, id)) {
-                self.world
-                    .event_log
-                    .report(format!("node {} has erased its copy of the metadata", machine.id));
+                self.world.event_log.report_violation(format!(
+                    "node {} has erased its copy of the metadata",
+                    machine.id
+                ));
             }
         }
         self.stop_on_finding()
@@ -220,14 +233,16 @@ impl Disaster {
         // A dynamic quorum starts again with one voter. A fixed quorum is recovered on every voter.
         let voter_count = if is_dynamic { 1 } else { controllers.len() };
         let (voters, others) = controllers.split_at(voter_count);
+        // The other victims must give up their false metadata, and then fetch the recovered one.
         let mut rejoining: Vec<_> =
             others.iter().copied().filter(|node| !survivors.contains(node)).collect();
 
         let copies = self.copy_disks();
+        // The command must refuse a broker, and must be safe to repeat.
         if is_careless {
             for node in self.others(&controllers) {
                 if self.run_recover(node, survivors, &copies).is_ok() {
-                    self.world.event_log.report("storage recover accepts a broker");
+                    self.world.event_log.report_violation("storage recover accepts a broker");
                 }
             }
         }
@@ -237,6 +252,7 @@ impl Disaster {
                 self.require_success(self.run_recover(*node, survivors, &copies))?;
             }
         }
+        // The careless operator creates a second quorum. Afterwards every other node must rejoin.
         if let Some(second) = others.first()
             && is_careless
         {
@@ -257,6 +273,7 @@ impl Disaster {
         // Without the recovered controller, the other voters of a dynamic quorum would go on as the old one.
         self.world.start(controllers[0]);
         self.resume_history().await?;
+        // A recovery pauses all deletions, until the operator has checked its result.
         self.operate("the end of the pause", async |client| {
             topics::set(client, ResourceType::BROKER, "", &[("deletions.paused", "false")]).await;
         })
@@ -266,7 +283,9 @@ impl Disaster {
     /// Reports a finding, and returns `None`, if `storage recover` has failed.
     fn require_success(&self, outcome: Result<(), Error>) -> Option<()> {
         outcome
-            .map_err(|error| self.world.event_log.report(format!("storage recover fails: {error}")))
+            .map_err(|error| {
+                self.world.event_log.report_violation(format!("storage recover fails: {error}"))
+            })
             .ok()
     }
 
@@ -300,27 +319,27 @@ impl Disaster {
         self.world.network.repair();
         self.cut_clients_off();
 
+        // The epoch and the next producer id with which each recovered quorum begins.
         let numbers = nodes.map(|node| {
             let copy =
                 Survivor::read(self.world.machines[node].files(), Path::new(METADATA)).ok()?.copy;
             Some((copy.end.epoch, copy.image.next_producer_id))
         });
-        let are_distinct = matches!(numbers, [Some(first), Some(second)] if first.0 != second.0 && first.1 != second.1);
+        let are_distinct = match numbers {
+            [Some((epoch, producer_id)), Some((other_epoch, other_producer_id))] => {
+                epoch != other_epoch && producer_id != other_producer_id
+            }
+            _ => false,
+        };
         if !are_distinct {
-            self.world.event_log.report(format!("two recoveries begin with {numbers:?}"));
+            self.world.event_log.report_violation(format!("two recoveries begin with {numbers:?}"));
         }
 
         for node in nodes {
             self.world.start(node);
         }
-        let has_noticed = |world: &World, node: usize| {
-            world.machines[node]
-                .node
-                .as_ref()
-                .is_some_and(|running| running.quorum().rivals().is_some())
-        };
         self.reach("a report of the other quorum", |world| {
-            nodes.iter().all(|node| has_noticed(world, *node))
+            nodes.iter().all(|node| has_noticed_rival(&world.machines[*node]))
         })
         .await?;
         self.world.event_log.count(Event::SecondQuorum, 1);
@@ -328,10 +347,12 @@ impl Disaster {
         Some(())
     }
 
-    /// The cluster starts without its metadata, so the logs become strays. Then the controllers' disks return.
+    /// Starts the cluster without its metadata, so that the brokers take their logs for *strays*:
+    /// logs of unknown topics, which they set aside. Then the controllers' disks return, and the
+    /// records must be served again.
     pub(super) async fn make_strays(&mut self) -> Option<()> {
         let restarts = self.world.random.below(2);
-        self.roll(restarts).await?;
+        self.restart_brokers(restarts).await?;
         self.end_all().await;
 
         self.leave_history();
@@ -342,15 +363,15 @@ impl Disaster {
         }
 
         self.start_all(1).await;
-        let strays = |world: &World| world.machines.iter().map(count_strays).sum::<usize>();
         // Sometimes the mistake is noticed before all brokers have acted on it.
-        let wanted = if self.one_in(4) { 1 } else { BROKERS * WRITERS.len() };
-        self.wait(3 * EXPOSURE, |world| strays(world) >= wanted).await;
-        self.world.event_log.count(Event::Stray, strays(&self.world));
+        let awaited = if self.one_in(4) { 1 } else { BROKERS * WRITERS.len() };
+        self.wait(3 * EXPOSURE, |world| count_all_strays(world) >= awaited).await;
+        self.world.event_log.count(Event::Stray, count_all_strays(&self.world));
 
         self.end_all().await;
         self.note("the controllers' volumes return");
         for (node, copy) in copies.iter().enumerate() {
+            // A broker gets its old metadata back too, or starts without any.
             if self.world.machines[node].is_controller() || self.one_in(2) {
                 self.put_metadata(node, copy);
             } else {
@@ -359,6 +380,14 @@ impl Disaster {
         }
         self.resume_history().await
     }
+}
+
+fn has_noticed_rival(machine: &Machine) -> bool {
+    machine.node.as_ref().is_some_and(|running| running.quorum().rivals().is_some())
+}
+
+fn count_all_strays(world: &World) -> usize {
+    world.machines.iter().map(count_strays).sum()
 }
 
 fn remove_metadata_log(machine: &Machine) {

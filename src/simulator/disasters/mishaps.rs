@@ -1,4 +1,5 @@
-//! Small accidents that damage no disk, and so excuse no loss.
+//! Small accidents in a simulated cluster that damage no disk, and so excuse no loss of records.
+//! The methods return `None` after a violated invariant, which ends the run.
 
 use std::time::Duration;
 
@@ -14,15 +15,18 @@ const MONTH_MS: Millis = 30 * 24 * 60 * 60 * 1_000;
 const EXPIRY_CHECKS: Duration = Duration::from_millis(3_500);
 
 impl Disaster {
-    /// One node's clock is wrong for some seconds, in which it or another node may restart. Then leaders change.
+    /// Sets one node's clock wrong by a month for some seconds, in which it or another node may
+    /// restart. Then a broker restarts, so that leaders change. Nothing may have expired because of
+    /// the clock.
     pub(super) async fn set_clock_wrong(&mut self) -> Option<()> {
         let order = self.shuffled(self.world.machines.len());
         let node = order[0];
         let by_ms = if self.one_in(4) { -MONTH_MS } else { MONTH_MS };
         // In half of the runs a node restarts: the one with the wrong clock, or another.
-        let restarted = order[..2].get(self.world.random.below(4)).copied();
-        if let Some(restarted) = restarted {
-            self.end(restarted).await;
+        match self.world.random.below(4) {
+            0 => self.stop_or_kill(node).await,
+            1 => self.stop_or_kill(order[1]).await,
+            _ => {}
         }
 
         self.note(format!(
@@ -41,7 +45,7 @@ impl Disaster {
         self.note("the clock is right again");
         self.world.machines[node].clock.set_by(-by_ms);
         self.world.run_for(EXPIRY_CHECKS).await;
-        self.roll(1).await
+        self.restart_brokers(1).await
     }
 
     /// Slows the links between the nodes, so that clients hear of a leader before it knows that it leads.
@@ -61,10 +65,10 @@ impl Disaster {
         })
         .await?;
         for node in self.shuffled(BROKERS).into_iter().take(2) {
-            self.end(node).await;
-            self.world.pause(2_000).await;
+            self.stop_or_kill(node).await;
+            self.world.pause_up_to(2_000).await;
             self.recover_fully().await?;
-            self.write().await?;
+            self.await_new_records().await?;
         }
         Some(())
     }

@@ -15,8 +15,9 @@
 //!   forced while all replicas with the record were away.
 //! * The last copy of the metadata survives restarts. No producer id is handed out twice.
 //!
-//! Some disasters that leave a whole copy of everything also have the clients of an ordinary run, with its verdict.
-//! Power failures and wrong clocks then have its consumer groups too.
+//! Some disasters that leave a whole copy of everything also have *applications*: the clients of an
+//! ordinary run, with its final checks. Power failures and wrong clocks then have its consumer
+//! groups too.
 
 mod census;
 mod histories;
@@ -116,7 +117,7 @@ fn partitions() -> impl Iterator<Item = TopicPartition> {
 
 impl Disaster {
     /// Picks the kind of disaster and draws the cluster's setup from `seed`. The machines are still
-    /// switched off.
+    /// switched off. `has_groups` allows members of consumer groups among the clients.
     pub(super) fn new(seed: u64, has_groups: bool, event_log: EventLog) -> Self {
         let kind = Kind::from_seed(seed);
         let mut random = Random::new(seed.rotate_left(32) ^ 0x5eed);
@@ -125,7 +126,8 @@ impl Disaster {
         let has_applications = chance(25) && !matches!(kind, Kind::ForcedElection | Kind::Refusals);
         let features = Features {
             disaster: true,
-            // Nothing may be written in a false history, and a coordinator writes when a session ends.
+            // Consumer groups do not go with false metadata: nothing may be written then, but a
+            // coordinator writes when a member's session ends.
             groups: has_groups
                 && has_applications
                 && matches!(kind, Kind::Blackout | Kind::WrongClock),
@@ -136,7 +138,9 @@ impl Disaster {
             ..Features::default()
         };
 
-        let mut site = Site::new(&mut random, features, 0);
+        let subnet = 0;
+        let mut site = Site::new(&mut random, features, subnet);
+        // Batches are not synced, so that a power failure loses records.
         site.is_durable = false;
         site.has_elr = random.below(5) > 0;
         site.defaults = SETTINGS.to_vec();
@@ -156,6 +160,8 @@ impl Disaster {
             self.world.set_up().await?;
             applications = Some(clients::start(&mut self.world.random, &self.world.shared));
         }
+
+        // One producer for each partition of the topic that the disaster hits.
         let writers = WRITERS
             .into_iter()
             .zip(partitions())
@@ -206,7 +212,7 @@ impl Disaster {
         })
         .await?;
 
-        self.write().await?;
+        self.await_new_records().await?;
         self.recover_fully().await
     }
 
@@ -245,7 +251,9 @@ impl Disaster {
     async fn reach(&mut self, goal: &str, holds: impl Fn(&World) -> bool) -> Option<()> {
         if !self.wait(WAIT_MAX, holds).await {
             self.stop_on_finding()?;
-            self.world.event_log.report(format!("{WAIT_MAX:?} have passed without {goal}"));
+            self.world
+                .event_log
+                .report_violation(format!("{WAIT_MAX:?} have passed without {goal}"));
             self.world.describe();
         }
         self.stop_on_finding()
@@ -263,7 +271,7 @@ impl Disaster {
     }
 
     /// Waits until each writer has delivered more records.
-    async fn write(&mut self) -> Option<()> {
+    async fn await_new_records(&mut self) -> Option<()> {
         let progress = |world: &World| WRITERS.map(|name| world.shared.progress.borrow()[name]);
         let before = progress(&self.world);
         self.reach("new records", |world| {
@@ -277,7 +285,7 @@ impl Disaster {
         for node in self.shuffled(self.world.machines.len()) {
             if self.world.machines[node].node.is_none() {
                 self.world.start(node);
-                self.world.pause(gap_ms).await;
+                self.world.pause_up_to(gap_ms).await;
             }
         }
     }
@@ -290,7 +298,7 @@ impl Disaster {
     }
 
     /// Stops a node gracefully or kills it, at random.
-    async fn end(&mut self, node: usize) {
+    async fn stop_or_kill(&mut self, node: usize) {
         if self.one_in(2) { self.world.stop_node(node).await } else { self.world.kill_node(node) }
     }
 
@@ -313,11 +321,11 @@ impl Disaster {
 
     /// Restarts this many brokers one after the other, with new records in between, so that the
     /// logs have several leader epochs.
-    async fn roll(&mut self, brokers: usize) -> Option<()> {
+    async fn restart_brokers(&mut self, brokers: usize) -> Option<()> {
         for node in self.shuffled(BROKERS).into_iter().take(brokers) {
             self.world.stop_node(node).await;
             self.recover_fully().await?;
-            self.write().await?;
+            self.await_new_records().await?;
         }
         Some(())
     }

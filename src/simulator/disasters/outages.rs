@@ -1,4 +1,5 @@
-//! Disasters after which no replica is known to be complete, and the best one must be found.
+//! Simulated disasters after which no replica is known to be complete, and the best one must be
+//! found. The methods return `None` after a violated invariant, which ends the run.
 
 use std::time::Duration;
 
@@ -19,21 +20,23 @@ impl Disaster {
     /// All nodes lose power, and return in any order. Sometimes the power fails again while they recover.
     pub(super) async fn black_out(&mut self) -> Option<()> {
         let restarts = self.world.random.below(2);
-        self.roll(restarts).await?;
+        self.restart_brokers(restarts).await?;
         let order = self.shuffled(BROKERS);
-        // Applications tolerate no loss, so with them one broker keeps all its records.
+        // The clients of an ordinary run tolerate no loss, so with them one broker keeps all its
+        // records.
         let spared = (self.has_applications || self.one_in(3)).then_some(order[0]);
         if self.one_in(4) {
-            // This replica is stale, but has lost nothing that it ever had.
-            self.end(order[1]).await;
+            // A broker stops early. Its replica is then stale, but has lost nothing that it ever
+            // had.
+            self.stop_or_kill(order[1]).await;
         }
-        self.write().await?;
-        self.world.pause(5_000).await;
+        self.await_new_records().await?;
+        self.world.pause_up_to(5_000).await;
 
         self.cut_power(spared).await;
         if !self.has_applications && self.one_in(4) {
             self.start_all(300).await;
-            self.world.pause(8_000).await;
+            self.world.pause_up_to(8_000).await;
             self.cut_power(spared).await;
         }
 
@@ -84,30 +87,32 @@ impl Disaster {
         self.receipts.borrow_mut().lower_duty(before, left, duty);
         if !before.is_subset(left) {
             // Other records will be committed at the same offsets.
-            self.world.replicas.ignore(self.topic_id());
+            self.world.replicas.exempt_topic(self.topic_id());
         }
     }
 
     /// The brokers fail one after the other, and the last stays away. The operator forces an election among the others.
     pub(super) async fn force_election(&mut self) -> Option<()> {
         let order = self.shuffled(BROKERS);
+        // `stale` fails first and has the fewest records. `last` has the most, and stays away.
         let stale = order[0];
         let better = order[1];
         let last = order[2];
-        self.end(stale).await;
-        self.write().await?;
-        self.write().await?;
+        self.stop_or_kill(stale).await;
+        self.await_new_records().await?;
+        self.await_new_records().await?;
         let seed = self.world.random.next_u64();
         if self.one_in(3) {
             self.note(format!("node {} loses its power", self.world.machines[better].id));
             self.world.machines[better].lose_file_ends(&self.world.network, seed);
         }
         self.world.kill_node(better);
-        self.world.pause(7_000).await;
+        self.world.pause_up_to(7_000).await;
         self.world.kill_node(last);
         self.world.run_for(LAST_RESPONSES).await;
 
-        // Brokers that are controllers too need two for a quorum.
+        // If the brokers are controllers too, two must return to form a quorum. Otherwise one may
+        // do.
         let is_alone = self.world.site.features.separate_controllers > 0 && self.one_in(3);
         let present = if is_alone { vec![stale] } else { vec![stale, better] };
         let everywhere = Census::read(&self.world.machines).in_logs;
@@ -122,29 +127,32 @@ impl Disaster {
                 && partitions().all(|tp| world.metadata.leader(&tp).is_none_or(is_present))
         })
         .await?;
-        self.world.pause(3_000).await;
+        self.world.pause_up_to(3_000).await;
 
         self.note(format!(
             "an election is forced, with {} of {} records",
             reachable.len(),
             everywhere.len()
         ));
+        // Records that only the absent brokers have need not be served. But they must be set aside
+        // and reported when those brokers return.
         self.lower_duty(&everywhere, &reachable, Duty::Keep);
         self.elect().await?;
 
         if !is_alone && self.one_in(2) {
-            self.write().await?;
+            self.await_new_records().await?;
         }
         self.recover_fully().await?;
         if self.one_in(3) {
-            // The records that this broker has set aside, and its report of them, must outlast
-            // this.
+            // The last broker has set its surplus records aside. These records, and its report of
+            // them, must survive a power failure.
             self.world.take_power(last);
         }
         Some(())
     }
 
-    /// Asks for unclean elections, or allows them in the topic's settings, and waits for leaders.
+    /// Asks for unclean elections until none is refused as too early, and waits for leaders.
+    /// Sometimes it first allows unclean elections in the topic's settings.
     async fn elect(&mut self) -> Option<()> {
         let is_allowed = self.one_in(4);
         self.operate("an answer to the election", async move |client| {
@@ -155,9 +163,9 @@ impl Disaster {
 
             let tps = partitions().collect();
             loop {
-                let told = elect(&mut client.cluster, Election::Unclean, Some(&tps), 2_500).await;
-                client.shared.event_log.note(format!("the election gives {told:?}"));
-                let is_done = told.is_ok_and(|results| {
+                let answer = elect(&mut client.cluster, Election::Unclean, Some(&tps), 2_500).await;
+                client.shared.event_log.note(format!("the election gives {answer:?}"));
+                let is_done = answer.is_ok_and(|results| {
                     !results.iter().any(|(_, result)| result.as_ref().is_err_and(is_too_early))
                 });
                 if is_done {

@@ -1,4 +1,6 @@
-//! The records that producers have reported as delivered, and what the cluster owes for each.
+//! The records that producers have reported as delivered, and what the cluster owes for each after
+//! a simulated disaster. A record is *set aside* if a broker keeps it in a folder that it does not
+//! serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +79,7 @@ impl Receipts {
         if has_lost_records {
             self.event_log.note(text);
         } else {
-            self.event_log.report(text);
+            self.event_log.report_violation(text);
         }
     }
 
@@ -123,7 +125,8 @@ impl Receipts {
                 Err(fate) => {
                     let how =
                         offset.map_or("with a later batch".to_owned(), |at| format!("at {at}"));
-                    self.event_log.report(format!("{tp}: {value} was delivered {how}, and {fate}"));
+                    self.event_log
+                        .report_violation(format!("{tp}: {value} was delivered {how}, and {fate}"));
                     return;
                 }
             }

@@ -9,7 +9,10 @@ use crate::clients::Client;
 use vltava_client::problems;
 
 impl Disaster {
-    /// Compares the delivery reports with the records that are served or set aside. Nobody writes any more.
+    /// Checks that each record that a producer has reported as delivered is served, or else was
+    /// destroyed by the disaster, or is *set aside*: kept in a folder that is not served, on a node
+    /// that reports this as a problem. All writes must have ended. Returns `None` after a
+    /// violation.
     pub(super) async fn check_final_state(&mut self) -> Option<()> {
         self.recover_fully().await?;
         // The followers learn what is committed with their next fetch.
@@ -19,7 +22,7 @@ impl Disaster {
         let mut client = Client::for_task("judge", &self.world.shared);
         let problems = problems::of_brokers(&mut client.cluster, Vec::new())
             .await
-            .map_err(|error| world.event_log.report(error))
+            .map_err(|error| world.event_log.report_violation(error))
             .ok()?;
         for problem in &problems {
             self.note(format!("node {} reports: {}", problem.node, problem.text));
@@ -28,13 +31,14 @@ impl Disaster {
         if let Some(problem) = problems.first()
             && self.kind == Kind::Refusals
         {
-            world.event_log.report(format!("a false alarm: {}", problem.text));
+            world.event_log.report_violation(format!("a false alarm: {}", problem.text));
         }
 
         let aside = Census::read(&world.machines).aside;
         for tp in partitions() {
             world.check_copies(&tp).await;
             let served = world.read(&mut client, &tp).await?;
+            // A record counts as reported only on a broker that names its partition in a problem.
             let reporters = world.machines[..BROKERS].iter().filter(|machine| {
                 problems.iter().any(|problem| {
                     problem.node == machine.id && problem.text.contains(&tp.to_string())
@@ -46,7 +50,8 @@ impl Disaster {
         }
 
         world.compare_replicas().await;
-        self.world.replicas.ignore(None);
+        // Resume the comparison of committed records, which a loss of records had suspended.
+        self.world.replicas.exempt_topic(None);
         self.world.replicas.check_again(&self.world.machines);
         self.stop_on_finding()
     }

@@ -131,7 +131,9 @@ impl Groups {
         &mut self.assignments[protocol as usize]
     }
 
-    /// Returns the epoch in which a group has settled. The error says what the group still lacks.
+    /// Returns the epoch of the group of `protocol` if it has settled: all its members are in that
+    /// epoch, each of the sorted partitions `tps` has one owner, and all `known` records are
+    /// consumed and committed. The error says what the group still lacks.
     fn settled(
         &mut self,
         protocol: Protocol,
@@ -149,7 +151,9 @@ impl Groups {
 
         for tp in tps {
             let Progress { consumed, committed, .. } = self.progress(protocol, tp);
-            if let Some(offset) = known.kept(tp).find(|offset| !consumed.contains(offset)) {
+            if let Some(offset) =
+                known.undeleted_offsets(tp).find(|offset| !consumed.contains(offset))
+            {
                 return Err(format!("nobody has consumed {tp}@{offset}"));
             }
             if *committed < known.end(tp) {
@@ -161,8 +165,8 @@ impl Groups {
 }
 
 impl World {
-    /// Waits until both groups have settled and have kept their epochs for a while, and reports a
-    /// finding if they do not. The producers must have ended.
+    /// Waits until both groups have settled (see this file's header) and have kept their epochs for
+    /// a while, and reports a violation if they do not. The producers must have ended.
     pub(super) async fn settle_groups(&mut self) {
         let mut tps = topics::partitions(&self.site);
         tps.retain(|tp| tp.topic == TOPIC);
@@ -185,7 +189,7 @@ impl World {
                 let why = epochs
                     .err()
                     .unwrap_or_else(|| "a group does not settle: it keeps rebalancing".to_owned());
-                self.event_log.report(why);
+                self.event_log.report_violation(why);
                 return;
             }
 

@@ -89,13 +89,13 @@ impl Backups {
             let name = back_up(&mut cluster, &storage.store(), ".*", now).await?;
             let backup = Saved::read(&storage, &name).ok_or_else(|| {
                 let text = format!("the backup {name} has reported success, and cannot be read");
-                shared.event_log.report(&text);
+                shared.event_log.report_violation(&text);
                 text
             })?;
 
             shared.event_log.note(format!("the backup {name} is done"));
             shared.event_log.count(Event::Backup, 1);
-            shared.event_log.count(Event::IncrementalBackup, usize::from(backup.is_incremental));
+            shared.event_log.count_if(Event::IncrementalBackup, backup.is_incremental);
             backup.check(&shared);
             saved.borrow_mut().push(backup.clone());
             Ok(backup)
@@ -134,17 +134,18 @@ impl Saved {
         let reader = format!("the backup {}", self.name);
         for tp in topics::partitions(&shared.site) {
             let Some(Partition { claimed, records }) = self.partitions.get(&tp) else {
-                shared.event_log.report(format!("{reader} lacks {tp}"));
+                shared.event_log.report_violation(format!("{reader} lacks {tp}"));
                 return;
             };
             if !records.is_sorted_by(|record, next| record.0 < next.0) {
-                shared
-                    .event_log
-                    .report(format!("{reader} has records of {tp} twice, or out of order"));
+                shared.event_log.report_violation(format!(
+                    "{reader} has records of {tp} twice, or out of order"
+                ));
             }
 
             // Checks from offset 0: records before the backup's start must have been deleted by request.
             let offsets = 0..claimed.end;
+            // The compacted topic has a checker of its own, because it may lack replaced records.
             if tp.topic == LEDGER {
                 shared.ledger.borrow_mut().check(&reader, offsets, records);
                 continue;
@@ -160,18 +161,18 @@ impl Saved {
                         .binary_search_by_key(offset, |(saved_offset, _)| *saved_offset)
                         .is_err()
             };
-            if let Some(offset) = known.kept(&tp).find(is_missing) {
-                shared
-                    .event_log
-                    .report(format!("{reader} lacks {tp}@{offset}, and claims {claimed:?}"));
+            if let Some(offset) = known.undeleted_offsets(&tp).find(is_missing) {
+                shared.event_log.report_violation(format!(
+                    "{reader} lacks {tp}@{offset}, and claims {claimed:?}"
+                ));
             }
         }
     }
 }
 
 impl World {
-    /// Begins a backup, which runs alongside the next steps. Its storage may have faults, and a backup that still runs
-    /// may be killed.
+    /// Begins a backup, which runs alongside the next steps, to a storage that may have faults. If
+    /// the previous backup still runs, sometimes kills that one instead.
     pub(crate) fn back_up(&mut self) {
         let backups = &mut self.operator.backups;
         if let Some(running) = &backups.running
@@ -185,6 +186,8 @@ impl World {
             return;
         }
 
+        // The storage loses some of its responses, or confirms some writes without storing
+        // anything.
         let faults = match self.random.below(6) {
             0 => Faults { lost_percent: 30, ..Faults::default() },
             1 => Faults { forgetful_percent: 30, ..Faults::default() },
@@ -223,7 +226,7 @@ impl World {
         }
         self.event_log.count(Event::SlowBackup, 1);
         self.back_up();
-        self.pause(4_000).await;
+        self.pause_up_to(4_000).await;
     }
 
     fn is_backing_up(&self) -> bool {
@@ -231,19 +234,20 @@ impl World {
     }
 
     /// Checks all backups again, against everything that is known at the end of the run. Then takes
-    /// one more backup, which must succeed and have every record, unless the store has lost an
-    /// object. All faults and all writes must have ended.
+    /// one more backup, which must succeed and have every record. All faults and all writes must
+    /// have ended.
     pub(crate) async fn back_up_everything(&mut self) {
         self.operator.backups.storage.set_faults(Faults::default());
         if let Some(running) = self.operator.backups.running.take()
             && timeout(END_MAX, running).await.is_err()
         {
-            self.event_log.report("a backup does not finish");
+            self.event_log.report_violation("a backup does not finish");
             return;
         }
         for saved in self.operator.backups.saved.borrow().iter() {
             saved.check(&self.shared);
         }
+        // If the cluster's object store has lost an object, no backup can have every record.
         if self.operator.loss.is_some() {
             return;
         }
@@ -253,7 +257,7 @@ impl World {
         let last = match last.unwrap_or_else(|_| Err("it does not finish".to_owned())) {
             Ok(last) => last,
             Err(why) => {
-                self.event_log.report(format!("a backup fails without faults: {why}"));
+                self.event_log.report_violation(format!("a backup fails without faults: {why}"));
                 return;
             }
         };
@@ -261,8 +265,9 @@ impl World {
         for (tp, Partition { claimed, .. }) in &last.partitions {
             let end = self.known_end(tp);
             if claimed.end < end {
-                self.event_log
-                    .report(format!("the last backup has {claimed:?} of {tp}, not {end}"));
+                self.event_log.report_violation(format!(
+                    "the last backup has {claimed:?} of {tp}, not {end}"
+                ));
             }
         }
     }
@@ -286,11 +291,12 @@ impl World {
         if new_world.recover_fully().await {
             new_world.restore(&self.operator.backups, self.random.one(&saved)).await;
         } else {
-            new_world.event_log.report("a new cluster does not serve");
+            new_world.event_log.report_violation("a new cluster does not serve");
         }
     }
 
-    /// Restores a backup, and reads it back. The command may only fail if a node restarts meanwhile.
+    /// Restores the backup `saved` into this new cluster, and checks that each partition has
+    /// exactly the saved values. The command may fail only if a node restarts meanwhile.
     async fn restore(&mut self, backups: &Backups, saved: &Saved) {
         self.event_log.note(format!("the backup {} is restored", saved.name));
         let mut cluster = self.shared.tool(RETRIES_MAX);
@@ -298,22 +304,26 @@ impl World {
         let name = saved.name.clone();
         let now = backups.clock.now();
         let restoring = task::spawn(async move {
-            restore(&mut cluster, &store, Some(&name), ".*", Some(2), now).await
+            let replication_factor = Some(2);
+            restore(&mut cluster, &store, Some(&name), ".*", replication_factor, now).await
         });
 
         let has_fault = self.random.below(3) == 0;
         if has_fault {
-            self.pause(300).await;
+            self.pause_up_to(300).await;
             self.step(Step::Stop).await;
             self.recover_fully().await;
         }
 
+        // The three results are those of the timeout, of the task, and of the command.
         match timeout(END_MAX, restoring).await {
             Ok(Ok(Ok(()))) => self.event_log.count(Event::Restore, 1),
             Ok(Ok(Err(why))) if has_fault => {
                 return self.event_log.note(format!("the restore fails: {why}"));
             }
-            ended => return self.event_log.report(format!("a restore ends with {ended:?}")),
+            ended => {
+                return self.event_log.report_violation(format!("a restore ends with {ended:?}"));
+            }
         }
 
         let mut client = Client::for_task("judge", &self.shared);
@@ -326,8 +336,9 @@ impl World {
             if !restored.values().eq(records.iter().map(|(_, value)| value)) {
                 let found = restored.len();
                 let saved = records.len();
-                self.event_log
-                    .report(format!("{tp} has {found} records, not the {saved} saved ones"));
+                self.event_log.report_violation(format!(
+                    "{tp} has {found} records, not the {saved} saved ones"
+                ));
             }
             self.event_log.count(Event::RestoredRecord, restored.len());
         }

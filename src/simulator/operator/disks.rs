@@ -77,7 +77,10 @@ impl World {
         true
     }
 
-    /// Stops the cluster, runs it from old disk copies for some object store sweeps, then restores its current disks.
+    /// Stops the cluster, runs it from old copies of its disks, and then gives it its current disks
+    /// back. The old cluster runs long enough for several *sweeps*, which delete unused objects
+    /// from the object store. They must not delete the newer objects, of which the old cluster
+    /// knows nothing.
     pub(crate) async fn run_old_cluster(&mut self) {
         if self.operator.copies.is_none() {
             self.copy_disks().await;
@@ -86,6 +89,7 @@ impl World {
         for machine in &self.machines {
             machine.repair_store();
         }
+        // Let the copies age, so that the store has objects that they do not know.
         self.run_for(AGE_MIN.saturating_sub(taken.elapsed())).await;
         if !self.recover_fully().await || !self.stop_all().await {
             return;
@@ -106,18 +110,21 @@ impl World {
             }
         }
 
+        // Plain sleeps instead of `run_for`: the invariants do not hold for a cluster that has gone
+        // back in time.
         let began = Instant::now();
         let serves = |machine: &Machine| machine.node.is_none() || machine.serves();
         while began.elapsed() < START_MAX && !self.machines.iter().all(serves) {
             sleep(POLL_INTERVAL).await;
         }
-        self.event_log.count(Event::OldCluster, usize::from(self.machines.iter().all(serves)));
+        self.event_log.count_if(Event::OldCluster, self.machines.iter().all(serves));
         sleep(SWEEPS).await;
 
         self.event_log.note("the present disks return");
         for (machine, files) in self.machines.iter_mut().zip(&current_disks) {
             machine.put_back(&network, files);
         }
+        // Have all records compared with the store again, to find any object that is missing now.
         self.bucket.forget();
         self.start_all_nodes();
     }
@@ -128,10 +135,11 @@ impl World {
         if self.operator.copies.is_none() {
             return self.copy_disks().await;
         }
+        // If a node has a damaged segment, no other node may lose records.
         let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.machines.len()));
         if !self.recover_fully().await
-            || !self.may_lose(node)
-            || self.machines[node].is_sole_keeper()
+            || !self.may_lose_records(node)
+            || self.machines[node].has_unreplicated_topic()
         {
             return;
         }
@@ -150,10 +158,11 @@ impl World {
         self.event_log.note(format!("node {id} gets old copies of its disks"));
         self.event_log.count(Event::OldDisk, 1);
         self.machines[node].put_back(&self.network, &files.expect("memory can be copied"));
+        // A broker's metadata has gone back too, so it may show an earlier epoch of the quorum.
         if !self.machines[node].is_controller() {
             self.metadata.forget(id);
         }
-        self.pause(1_000).await;
+        self.pause_up_to(1_000).await;
         self.start(node);
     }
 }

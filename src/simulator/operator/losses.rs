@@ -1,5 +1,8 @@
 //! A store that loses one object of a topic. Only the records in that object may be missing: all others must stay
 //! readable, and the topic's retention must get past the loss.
+//!
+//! The object is a file of a tiered segment, or a *shared object*, in which brokers store the
+//! batches of diskless topics. A diskless log has only references to those batches.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,6 +19,8 @@ use vltava_protocol::wire::records::split;
 
 /// The most bytes that are read from a log at once.
 const READ_BYTES: usize = 1 << 20;
+/// A read returns its first batch even if that is larger than `READ_BYTES`.
+const AT_LEAST_ONE_BATCH: bool = true;
 /// `retention.ms` at the end of a run. It is no less than any local retention.
 const RETENTION_MS: &str = "4000";
 /// How often the start of the log is checked while waiting for the retention.
@@ -35,8 +40,8 @@ fn affected_partition() -> TopicPartition {
 }
 
 impl World {
-    /// The store loses a shared object or a part of a remote segment. Usually the leader restarts, and loses its
-    /// caches.
+    /// Makes the store lose a shared object or a file of a remote segment, once in a run. Usually
+    /// the leader then restarts, so that its caches no longer hide the loss.
     pub(crate) async fn lose_object(&mut self) {
         let Some(leader) = self.node_with(self.metadata.leader(&affected_partition())) else {
             return;
@@ -52,6 +57,7 @@ impl World {
 
         self.event_log.note(format!("the store loses {}, with {:?}", loss.key, loss.offsets));
         self.event_log.count(Event::LostObject, 1);
+        // Tell the checker that these records may be missing.
         self.shared.known.borrow_mut().excuse(&affected_partition(), loss.offsets.clone());
         self.bucket.store.set_object(&loss.key, None);
         self.operator.loss = Some(loss);
@@ -72,7 +78,11 @@ impl World {
             .find(&affected_partition())?
             .open_view()?;
         let from = view.segments().last()?.base_offset().max(view.log_start_offset());
-        let bytes = view.read(from, READ_BYTES, true, view.high_watermark()).ok()?.to_vec().ok()?;
+        let bytes = view
+            .read(from, READ_BYTES, AT_LEAST_ONE_BATCH, view.high_watermark())
+            .ok()?
+            .to_vec()
+            .ok()?;
 
         split(&bytes)
             .flatten()
@@ -87,13 +97,12 @@ impl World {
             .last()
     }
 
-    /// Chooses one object of a remote segment. Segments that reach up to a local log keep their indexes: as in Kafka, a
-    /// new replica starts from the producer state in them, which exists nowhere else.
+    /// Chooses one file of a random remote segment; `None` if there is no suitable segment.
     fn pick_remote_segment_object(&mut self) -> Option<Loss> {
         // The remote segments with records that nobody has asked to delete, by the stem of their
         // keys.
         let keys = self.bucket.store.keys();
-        let deleted = self.shared.known.borrow().deleted(&affected_partition());
+        let deleted = self.shared.known.borrow().first_undeleted(&affected_partition());
         let segments: Vec<_> = keys
             .iter()
             .filter(|key| key.starts_with(PEARS))
@@ -114,6 +123,9 @@ impl World {
         }
 
         let (stem, offsets) = self.random.one(&segments).clone();
+        // A segment that reaches up to a local log may lose only its records. As in Kafka, a new
+        // replica starts from the producer state in that segment's indexes, which exists nowhere
+        // else.
         let endings = [".log", ".indexes", ".rsm-manifest"];
         let ending = if offsets.end >= local_start { ".log" } else { *self.random.one(&endings) };
         Some(Loss { key: format!("{stem}{ending}"), offsets, is_shared: false })
@@ -138,13 +150,15 @@ impl World {
         let tp = affected_partition();
         let known = self.shared.known.borrow();
         let lost: Vec<_> =
-            known.kept(&tp).filter(|offset| known.is_excused(&tp, *offset)).collect();
+            known.undeleted_offsets(&tp).filter(|offset| known.is_excused(&tp, *offset)).collect();
         self.event_log.count(Event::LostRecord, lost.len());
         self.event_log.count(Event::SavedRecord, self.operator.backups.count_saved(&tp, &lost));
     }
 
-    /// After the final check, a short retention must remove all records of the topic, even if an object is lost.
+    /// Gives the topic a short retention, and checks that it removes all records, even if an object
+    /// is lost. Runs after the final check of the records.
     pub(crate) async fn expire_everything(&mut self) {
+        // Only a lost object or a changed setting could have stalled the retention.
         if self.operator.loss.is_none() && !self.site.features.settings {
             return;
         }
@@ -156,6 +170,7 @@ impl World {
         let tp = affected_partition();
         let began = Instant::now();
         let end = self.known_end(&tp);
+        // Tell the checker that all records may be deleted from now on.
         self.shared.known.borrow_mut().delete(&tp, Offset::MAX);
 
         self.event_log.note(format!("{PEARS} get a retention of {RETENTION_MS} ms"));
@@ -163,7 +178,7 @@ impl World {
         let retention = [("retention.ms", RETENTION_MS)];
         let setting = topics::set(&mut client, ResourceType::TOPIC, PEARS, &retention);
         if timeout(END_MAX, setting).await.is_err() {
-            self.event_log.report("a retention cannot be set after all faults");
+            self.event_log.report_violation("a retention cannot be set after all faults");
             return;
         }
 
@@ -174,7 +189,9 @@ impl World {
                 return;
             }
             if began.elapsed() > END_MAX {
-                self.event_log.report(format!("the retention of {tp} stays at {start:?} of {end}"));
+                // The violation ends the loop.
+                self.event_log
+                    .report_violation(format!("the retention of {tp} stays at {start:?} of {end}"));
             }
             self.run_for(POLL_INTERVAL).await;
         }

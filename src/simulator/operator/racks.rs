@@ -1,4 +1,5 @@
-//! The healer in a cluster with two racks, and brokers that join or are gone for good.
+//! The healer in a cluster with two racks, and brokers that join or are gone for good. The healer
+//! is the service that reassigns replicas by itself, to replace lost brokers and to use new ones.
 //!
 //! No move may raise the largest number of a partition's replicas in one rack. Only the topic that the administrator
 //! moves is exempt. The healer must replace a broker that is gone: until then the cluster does not count as whole.
@@ -56,9 +57,10 @@ impl Racks {
         }
     }
 
-    /// Compares each partition's target replicas with the replicas that it had before. No move may
-    /// put more replicas into one rack, and none may touch `PLUMS`. `PEARS` is exempt, because the
-    /// administrator moves it.
+    /// Compares each partition's target replicas in `image` with the replicas that it had before
+    /// its move. No move may put more replicas into one rack, and none may touch the topic `PLUMS`,
+    /// which the healer is told to leave alone. The topic `PEARS` is exempt, because a client moves
+    /// it.
     fn check(&mut self, image: &Image) {
         if self.checked_offset == image.provenance.offset {
             return;
@@ -79,13 +81,16 @@ impl Racks {
                 self.changes += 1;
                 let text = format!("{}-{number} moves from {before:?} to {target:?}", topic.name);
                 if most_in_one_rack(&target) > most_in_one_rack(before) {
-                    self.event_log
-                        .report(format!("{text}, and has more replicas in one rack then"));
+                    self.event_log.report_violation(format!(
+                        "{text}, and has more replicas in one rack then"
+                    ));
                 }
                 if &*topic.name == PLUMS {
-                    self.event_log
-                        .report(format!("{text}, though the healer is to leave it alone"));
+                    self.event_log.report_violation(format!(
+                        "{text}, though the healer is to leave it alone"
+                    ));
                 }
+                // The move is complete, so the next one is compared with its result.
                 if !partition.is_reassigning() {
                     self.event_log.count(Event::HealerMove, 1);
                     *before = target;
@@ -137,8 +142,9 @@ impl World {
     /// A broker that is not a controller dies for good. If its rack has no other broker for its replicas, a new one
     /// joins after the healer has had time to make a wrong move.
     pub(crate) async fn lose_broker(&mut self) {
+        // The first `NODES` machines are controllers too.
         let node = NODES as usize + self.random.below(self.machines.len() - NODES as usize);
-        if !self.recover_fully().await || !self.may_lose(node) {
+        if !self.recover_fully().await || !self.may_lose_records(node) {
             return;
         }
         self.turn_healer_on();
@@ -146,9 +152,11 @@ impl World {
         let id = self.machines[node].id;
         self.event_log.note(format!("node {id} is gone for good"));
         self.event_log.count(Event::BrokerLoss, 1);
+        // No other node may die until the healer has replaced the lost replicas.
         self.mark_losing_records(GONE);
         self.node_with_damage = None;
-        self.machines.remove(node).lose_power(&self.network, 0);
+        let seed = 0;
+        self.machines.remove(node).lose_power(&self.network, seed);
 
         self.wait_for_move(FENCED + HEALER_GONE + Duration::from_secs(2)).await;
         if count_in_rack(self.machines.iter().map(|machine| machine.id), rack_of(id)) < PER_RACK {
@@ -156,8 +164,9 @@ impl World {
         }
 
         if self.recover_fully().await {
-            // Once the dead broker is unregistered, another one sweeps its shared objects. Without a response it may or
-            // may not stay registered.
+            // Once the dead broker is unregistered, another one takes over the cleanup of the
+            // objects that it wrote for diskless topics. Without a response it may or may not stay
+            // registered.
             let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
             let answer = Client::for_task("operator", &self.shared).cluster.ask(&request).await;
             let code = answer.map(|answer| answer.error_code);

@@ -1,5 +1,6 @@
-//! The acknowledged batches of the mirrored topic, what stopping the mirror may do to them, and the records that have
-//! left the topic although nobody requested their deletion.
+//! The *book* is the model of what the mirrored topic must contain, in a run with two clusters. It
+//! has the acknowledged batches, knows what stopping the mirror may do to them, and lists the
+//! records that have left the topic although nobody requested their deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,6 +18,8 @@ use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_protocol::wire::records::BatchBuilder;
 
 /// The number of keys that most records share.
+/// The producer id of a batch without idempotence.
+pub(super) const NO_PRODUCER_ID: i64 = -1;
 const KEYS: usize = 16;
 
 /// The partition and the first offset of a batch.
@@ -123,7 +126,7 @@ impl Book {
     }
 
     /// A batch of one new value with a key of its own, so that no later value replaces it.
-    pub(crate) fn draft_with_own_key(&mut self, producer_id: i64) -> Batch {
+    pub(crate) fn draft_with_unique_key(&mut self, producer_id: i64) -> Batch {
         let mut batch = self.draft(producer_id, 1);
         batch.values[0].push_str("/single");
         batch
@@ -131,7 +134,7 @@ impl Book {
 
     /// A batch that deletes the key of `value`.
     pub(super) fn draft_tombstone(&mut self, value: &str) -> Batch {
-        Batch { tombstone: Some(key_of(value)), ..self.draft(-1, 0) }
+        Batch { tombstone: Some(key_of(value)), ..self.draft(NO_PRODUCER_ID, 0) }
     }
 
     /// Records an acknowledged batch.
@@ -144,7 +147,7 @@ impl Book {
     ) {
         self.event_log.count(Event::MirroredWrite, batch.values.len());
         if let Some(old) = self.entries.get(&position) {
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "{TOPIC}-{}@{} is acknowledged for {:?}, and has {:?}",
                 position.0, position.1, batch.values, old.batch.values
             ));
@@ -180,12 +183,13 @@ impl Book {
             !is_mirrored(position) && entry.acknowledged_at < confirmed_after
         });
         if let Some(((partition, offset), _)) = lost {
-            self.event_log.report(format!(
+            self.event_log.report_violation(format!(
                 "a graceful stop loses {TOPIC}-{partition}@{offset}, which was acknowledged in time"
             ));
         }
         if stops.iter().any(|stop| stop.aborted_count > 0) {
-            self.event_log.report(format!("a graceful stop aborts transactions: {stops:?}"));
+            self.event_log
+                .report_violation(format!("a graceful stop aborts transactions: {stops:?}"));
         }
     }
 
@@ -290,7 +294,8 @@ impl Book {
                 let wrong = match (found.get(&offset), entry.fate) {
                     (Some(other), _) if other != value => format!("has {other} instead of {value}"),
                     (Some(_), Fate::Hidden) => format!("shows {value}, which is not committed"),
-                    // A tombstone is read as an empty value.
+                    // A deleted value may stay as long as its tombstone does, which is read as an
+                    // empty value.
                     (Some(_), Fate::Deleted) if !later().any(String::is_empty) => {
                         format!("shows {value}, which is deleted")
                     }
@@ -305,6 +310,7 @@ impl Book {
             }
         }
 
+        // Tombstones all have the empty value, and so may repeat.
         let mut seen = BTreeSet::new();
         let (offset, value) =
             found.iter().find(|(_, value)| !value.is_empty() && !seen.insert(*value))?;
@@ -349,7 +355,7 @@ mod tests {
     fn compaction_may_remove_only_replaced_and_deleted_values() {
         let mut book = Book::new(EventLog::new(false), true);
         let first = book.draft(7, 1);
-        let doomed = book.draft_with_own_key(7);
+        let doomed = book.draft_with_unique_key(7);
         book.enter((0, 0), first, Fate::Visible, Instant::now());
         book.enter((0, 1), doomed, Fate::Deleted, Instant::now());
         let is_wrong = |found: &[(Offset, &str)]| {

@@ -1,4 +1,5 @@
-//! The checks of both clusters: the mirror's state in the metadata, and the logs of all replicas.
+//! The checks in a run with two clusters, in which the *destination* mirrors a topic of the
+//! *source*: of the mirror's state in the metadata, and of the logs of all replicas.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,6 +22,8 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 
 /// The most bytes that are read at once.
 const READ_BYTES: usize = 1 << 20;
+/// A read returns its first batch even if that is larger than `READ_BYTES`.
+const AT_LEAST_ONE_BATCH: bool = true;
 
 /// The open logs of a partition, each with its node.
 pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
@@ -80,7 +83,7 @@ pub(super) fn read_batches(view: &PartitionView, offsets: Range<Offset>) -> Vec<
     let end = offsets.end;
     let mut batches = Vec::new();
     while from < end {
-        let read = view.read(from, READ_BYTES, true, view.high_watermark());
+        let read = view.read(from, READ_BYTES, AT_LEAST_ONE_BATCH, view.high_watermark());
         let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { break };
         let before = from;
         for batch in split(&bytes).map_while(Result::ok) {
@@ -132,7 +135,7 @@ impl Regions {
             && self.takes_writes(&self.source)
             && self.takes_writes(&self.destination)
         {
-            self.event_log.report(format!("{TOPIC} takes writes in both clusters"));
+            self.event_log.report_violation(format!("{TOPIC} takes writes in both clusters"));
         }
     }
 
@@ -146,7 +149,9 @@ impl Regions {
             if let Some(why) = stored.failure
                 && !self.may_fail
             {
-                self.destination.event_log.report(format!("{TOPIC}-{partition} has failed: {why}"));
+                self.destination
+                    .event_log
+                    .report_violation(format!("{TOPIC}-{partition} has failed: {why}"));
             }
         }
         for (partition, end) in (0..).zip(&self.common_ends) {
@@ -160,31 +165,34 @@ impl Regions {
         if self.event_log.has_findings() { None } else { Some(()) }
     }
 
-    /// Compares the batches below `end` that both clusters were seen to commit.
+    /// Checks that the mirror is an exact copy: compares the batches below the offset `end` that
+    /// both clusters were seen to commit in `partition`.
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
         // Skips the pre-written old records: retention may have deleted them before they were ever checked.
         let start = self.history_ends[partition as usize].min(end);
-        let [mut theirs, mut ours] = [&self.source, &self.destination].map(|world| {
+        let [mut in_source, mut in_mirror] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
             id.map(|id| world.replicas.committed(&id, start..end)).unwrap_or_default()
         });
 
-        // A hub may upload and delete a batch between two checks of its disks. In the end a
-        // consumer reads them all.
+        // A *hub* is a destination that tiers the topic. It may upload and delete a batch between
+        // two checks of its disks, so that the batch is never seen. In the end a consumer reads
+        // them all.
         if self.story.is_hub {
-            theirs.retain(|(offset, _)| has_batch_at(&ours, *offset));
+            in_source.retain(|(offset, _)| has_batch_at(&in_mirror, *offset));
         }
         // In a compacted topic only batches that both clusters have are compared: each compacts at
         // its own times.
         if self.story.is_compacted {
-            theirs.retain(|(offset, _)| has_batch_at(&ours, *offset));
-            ours.retain(|(offset, _)| has_batch_at(&theirs, *offset));
+            in_source.retain(|(offset, _)| has_batch_at(&in_mirror, *offset));
+            in_mirror.retain(|(offset, _)| has_batch_at(&in_source, *offset));
         }
 
-        let difference = theirs.into_iter().zip(ours).find(|(theirs, ours)| theirs != ours);
-        if let Some((theirs, ours)) = difference {
-            self.destination.event_log.report(format!(
-                "{TOPIC}-{partition} has the batch {ours:?}, and the other cluster has {theirs:?}"
+        let difference =
+            in_source.into_iter().zip(in_mirror).find(|(original, copy)| original != copy);
+        if let Some((original, copy)) = difference {
+            self.destination.event_log.report_violation(format!(
+                "{TOPIC}-{partition} has the batch {copy:?}, and the other cluster has {original:?}"
             ));
         }
     }
@@ -270,31 +278,39 @@ impl Regions {
         }
     }
 
-    /// Checks that the mirror's stop lists and ends the transactions that were open at its offset. The destination's
-    /// replicas are caught up.
+    /// Checks how stopping the mirror has treated the transactions that were open at that moment:
+    /// `stop` must list exactly those as aborted, and none may be open afterwards. The
+    /// destination's replicas must be caught up.
     pub(super) fn check_transactions(&self, partition: PartitionId, stop: &Stop) {
         let event_log = &self.destination.event_log;
         for (node, view) in views(&self.destination, partition) {
             let name = view.topic_partition();
             let end = view.high_watermark();
             if end < stop.at.offset {
-                event_log.report(format!("node {node} ends at {end} in {name}, before {stop:?}"));
+                event_log.report_violation(format!(
+                    "node {node} ends at {end} in {name}, before {stop:?}"
+                ));
             }
 
             let open = open_transactions(&read_batches(&view, 0..stop.at.offset));
-            // Compaction removes the records that stopping the mirror has aborted.
+            // In a compacted topic the aborted records may be gone already, so `stop` may list
+            // more.
             let is_named = if self.story.is_compacted {
-                open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id))
+                open.iter()
+                    .all(|(id, _)| stop.aborted.iter().any(|(aborted_id, _)| aborted_id == id))
             } else {
                 open == stop.aborted && open.len() == stop.aborted_count
             };
             if !is_named {
-                event_log.report(format!("{name} had the open transactions {open:?} at {stop:?}"));
+                event_log.report_violation(format!(
+                    "{name} had the open transactions {open:?} at {stop:?}"
+                ));
             }
 
             if let Some((id, first)) = open_transactions(&read_batches(&view, 0..end)).first() {
-                event_log
-                    .report(format!("the transaction of producer {id} at {name}@{first} hangs"));
+                event_log.report_violation(format!(
+                    "the transaction of producer {id} at {name}@{first} hangs"
+                ));
             }
         }
     }
@@ -309,14 +325,13 @@ impl Regions {
                     let expected = first.get_or_insert_with(|| bytes.clone());
                     if *expected != bytes {
                         let at = expected.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
-                        world.event_log.report(format!(
+                        world.event_log.report_violation(format!(
                             "node {node} differs from the source in {TOPIC}-{partition}, at byte {at}"
                         ));
                     }
                 }
             }
-            self.event_log
-                .count(Event::EqualLogs, usize::from(first.is_some_and(|bytes| !bytes.is_empty())));
+            self.event_log.count_if(Event::EqualLogs, first.is_some_and(|bytes| !bytes.is_empty()));
         }
     }
 }

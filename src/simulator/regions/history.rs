@@ -1,12 +1,17 @@
-//! Old records in clusters with different retentions. A cluster keeps them for as long as its operator has said: by its
-//! own setting if its link excludes `retention.*`, and by the source's otherwise.
+//! A scenario with two clusters of different retentions, in which the mirrored topic begins with
+//! old records, its *history*. A cluster keeps them for as long as its operator has said: by its
+//! own setting if its link excludes `retention.*` from mirroring, and by the source's otherwise.
+//!
+//! The methods return `None` after a violated invariant, which ends the run.
 
 use std::time::Duration;
 
+use super::book::NO_PRODUCER_ID;
 use super::checks::{ends, views};
 use super::orders::Order;
+use super::steps::NO_FAULTS;
 use super::story::{DAY_MS, Expiry, History};
-use super::{PARTITIONS, Regions};
+use super::{PARTITIONS, Regions, WEST};
 use crate::counts::Event;
 use crate::world::World;
 use vltava_protocol::types::{Millis, Offset};
@@ -20,9 +25,9 @@ impl Regions {
     /// Writes the old records, and starts the mirror. No producer runs yet, so no segment has newer records too.
     pub(super) async fn migrate_history(&mut self, history: History) -> Option<()> {
         self.event_log.count(Event::OtherDefaults, 1);
-        self.event_log.count(Event::OwnRetention, usize::from(self.story.excludes_retention(1)));
+        self.event_log.count_if(Event::OwnRetention, self.story.excludes_retention(WEST));
         self.write_history().await?;
-        self.keeps_history = [true, !self.story.excludes_retention(1) || history.is_archive];
+        self.keeps_history = [true, !self.story.excludes_retention(WEST) || history.is_archive];
         self.start_mirror().await?;
         self.wait_until("the old records in the mirror", Self::is_fully_caught_up).await?;
         self.await_retention().await?;
@@ -37,34 +42,41 @@ impl Regions {
     async fn write_history(&mut self) -> Option<()> {
         for partition in (0..PARTITIONS).cycle().take(2 * PARTITIONS as usize) {
             let count = 1 + self.random.below(3);
-            self.append(partition, |book| book.draft(-1, count).aged(AGE_MS)).await?;
+            self.append(partition, |book| book.draft(NO_PRODUCER_ID, count).aged(AGE_MS)).await?;
         }
         self.history_ends = ends(&self.source);
         Some(())
     }
 
-    /// Makes the source delete its old records, and lets the mirror catch up. With `is_missed`, the
-    /// source first gets more old records while the mirror is held, which the mirror never sees.
+    /// Makes the source delete its old records, because time passes or its retention is shortened,
+    /// as `expiry` says. Then lets the mirror catch up. With `is_missed`, the source first gets
+    /// more old records while the mirror is paused or cut off, so that the mirror never sees them.
     async fn expire_history(&mut self, expiry: Expiry, is_missed: bool) -> Option<()> {
         if is_missed {
             self.event_log.count(Event::PauseBeyondRetention, 1);
             self.hold_mirror().await?;
             let copied = self.history_ends.clone();
             self.write_history().await?;
+            // The mirror is not expected to have the records that it misses.
             self.book.borrow_mut().forget_from(&copied);
         }
 
         self.source.event_log.note(format!("the old records expire by {expiry:?}"));
-        self.keeps_history = [false, self.story.excludes_retention(1) && self.keeps_history[1]];
+        // The source (east) drops the old records. The west keeps them only with a retention of its
+        // own.
+        let west_keeps =
+            self.story.excludes_retention(WEST) && self.keeps_history[usize::from(WEST)];
+        self.keeps_history = [false, west_keeps];
         let order = match expiry {
             Expiry::Time => {
+                // The records are 20 days old, and the source keeps 30.
                 self.set_clocks(15 * DAY_MS);
                 None
             }
             Expiry::Setting => Some(Order::ShortenRetention),
         };
-        self.event_log.count(Event::ChangedSetting, usize::from(order.is_some()));
-        self.reach("retention at the source", order, 0, |regions| {
+        self.event_log.count_if(Event::ChangedSetting, order.is_some());
+        self.reach("retention at the source", order, NO_FAULTS, |regions| {
             regions.has_dropped_history(&regions.source)
         })
         .await?;

@@ -1,10 +1,12 @@
-//! A run in which the west is a hub: it mirrors the topic under another name, and keeps little of it on its disks.
+//! A run with two clusters, east and west, in which the west is a *hub*: it mirrors the east's
+//! topic under another name, and moves most of it from its disks to an object store.
 //!
 //! In the end the east creates its topic anew, and the operator starts the mirror again with truncation, which is the
 //! worst that can be done then. The hub must still serve all old records.
 
 use super::checks::views;
 use super::orders::Order;
+use super::steps::NO_FAULTS;
 use super::{PARTITIONS, Regions};
 use crate::course::Step;
 use vltava_client::mirrors::Action;
@@ -21,13 +23,16 @@ pub(super) const LINK_SETTINGS: [(&str, &str); 4] = [
 ];
 
 impl Regions {
-    /// Carries out the whole run of a hub, as the module's comment describes it.
+    /// Carries out the whole run of a hub: mirrors amid faults, lets the source delete and recreate
+    /// its topic, restarts the mirror with truncation, and checks that the hub still serves the old
+    /// records. Returns `None` after a violated invariant.
     pub(crate) async fn run_as_hub(mut self) -> Option<()> {
         self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
-        self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
+        self.reach("a topic and links", Some(Order::SetUp), NO_FAULTS, Self::is_set_up).await?;
         self.start_writers().await?;
         self.start_mirror().await?;
 
+        // The hub tiers the mirrored records, through faults of nodes and of its object store.
         self.inject_faults(self.steps_per_stretch).await?;
         self.wait_until("records that are only in the object store", Self::is_archived).await?;
         self.destination.step(Step::InjectStoreFault).await;
@@ -36,35 +41,39 @@ impl Regions {
         self.end_writers().await?;
         self.wait_until("the same ends on all replicas", Self::is_fully_caught_up).await?;
 
-        // The source creates its topic anew.
+        // The source creates its topic anew. From here on the clusters differ, and the mirror may
+        // fail.
         self.may_fail = true;
         self.common_ends.clear();
         let has_topic = |regions: &Self| regions.topic_id(&regions.source).is_some();
-        self.reach("a deletion", Some(Order::DeleteSource), 0, |regions| !has_topic(regions))
-            .await?;
-        self.settle().await?;
-        self.reach("a new topic", Some(Order::SetUp), 0, has_topic).await?;
+        self.reach("a deletion", Some(Order::DeleteSource), NO_FAULTS, |regions| {
+            !has_topic(regions)
+        })
+        .await?;
+        self.await_late_requests().await?;
+        self.reach("a new topic", Some(Order::SetUp), NO_FAULTS, has_topic).await?;
 
+        // The operator restarts the mirror, and allows it to truncate. The hub must not give up its
+        // records.
         self.change_phase(Action::StopNow, Phase::Stopped, self.steps_per_stretch).await?;
-        self.settle().await?;
-        let has_decided = |regions: &Self| {
-            regions.phase() == Some(Phase::Mirroring)
-                && regions
-                    .stored()
-                    .iter()
-                    .all(|stored| stored.failure.is_some() || stored.keep.is_none())
-        };
+        self.await_late_requests().await?;
         self.reach(
             "the refusal of the cut",
             Some(Order::Start),
             self.steps_per_stretch,
-            has_decided,
+            Self::has_failed_or_truncated,
         )
         .await?;
 
         self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
         self.heal();
         self.read_back(&self.destination).await
+    }
+
+    /// Whether the mirror runs, and each partition has either failed or finished its truncation.
+    fn has_failed_or_truncated(&self) -> bool {
+        self.phase() == Some(Phase::Mirroring)
+            && self.stored().iter().all(|stored| stored.failure.is_some() || stored.keep.is_none())
     }
 
     /// Whether in each partition a replica of the hub has deleted its first local segment.

@@ -1,4 +1,5 @@
-//! A mirror of a compacted topic stands still within a transaction, for longer than `delete.retention.ms`.
+//! A scenario with two clusters: the mirror of a compacted topic stands still within a transaction,
+//! for longer than `delete.retention.ms`.
 //!
 //! The source aborts the transaction, deletes a key, and compacts the marker and the tombstone away. A mirror that
 //! simply went on would keep the key, and would take the producer's next marker for the commit of the aborted records.
@@ -6,7 +7,7 @@
 use std::time::Duration;
 
 use super::Regions;
-use super::book::Fate;
+use super::book::{Fate, NO_PRODUCER_ID};
 use super::checks::{are_caught_up, ends, read_batches, views};
 use super::story::HOUR_MS;
 use crate::clients::writers::Teller;
@@ -21,15 +22,17 @@ const COMPACTIONS_MAX: usize = 6;
 const CLEANER_ROUND: Duration = Duration::from_millis(3_200);
 
 impl Regions {
-    /// Holds the mirror until the source has compacted an abort marker and a tombstone away, and
-    /// checks that the mirror then shows neither the aborted records nor the deleted key. The
-    /// producers run before and after that.
+    /// Pauses or cuts off the mirror until the source has compacted an abort marker and a tombstone
+    /// away, and checks that the mirror then shows neither the aborted records nor the deleted key.
+    /// The producers run before and after that. Returns `None` after a violated invariant.
     pub(super) async fn outlast_markers(&mut self) -> Option<()> {
         self.end_writers().await?;
         self.wait_until("a mirror that has caught up", Self::is_fully_caught_up).await?;
 
-        // The mirror copies a record with a key of its own, and the start of a transaction.
-        let (offset, doomed) = self.append(0, |book| book.draft_with_own_key(-1)).await?;
+        // The mirror copies a record with a key of its own, and the start of a transaction. Both
+        // are in partition 0. The `Teller` is a transactional producer.
+        let (offset, doomed) =
+            self.append(0, |book| book.draft_with_unique_key(NO_PRODUCER_ID)).await?;
         let mut teller = Teller::new(self.random.next_u64(), &self.source.shared, &self.book);
         while teller.write().await.is_err() {
             self.run_for(Duration::from_millis(200)).await?;
@@ -40,7 +43,8 @@ impl Regions {
         self.hold_mirror().await?;
         self.may_fail = true;
         self.source.event_log.note("a transaction is aborted, and a key is deleted");
-        teller.end(false).await;
+        let commits = false;
+        teller.end(commits).await;
         let (tombstone, _) = self.append(0, |book| book.draft_tombstone(&doomed[0])).await?;
 
         let are_gone = |regions: &Self| !regions.has_batch_within(copied[0], tombstone);
@@ -51,22 +55,27 @@ impl Regions {
             // Advances the clocks, so that the next batch begins a new segment and there is something to compact.
             self.set_clocks(2 * HOUR_MS);
             if teller.write().await.is_ok() {
-                teller.end(true).await;
+                let commits = true;
+                teller.end(commits).await;
             }
             self.run_for(CLEANER_ROUND).await?;
         }
-        self.event_log.count(Event::MissedMarker, usize::from(are_gone(self)));
+        self.event_log.count_if(Event::MissedMarker, are_gone(self));
 
         self.append_to_all().await?;
         // Injects faults: the mirror's next leader must also know how long the mirror has been behind.
         self.inject_faults(self.steps_per_stretch / 2).await?;
         self.release_mirror().await?;
 
-        let has_answered =
-            |regions: &Self| regions.stored()[0].failure.is_some() || regions.has_caught_up();
-        self.wait_until("a mirror that fails or catches up", has_answered).await?;
+        self.wait_until("a mirror that fails or catches up", |regions| {
+            regions.stored()[0].failure.is_some() || regions.has_caught_up()
+        })
+        .await?;
         self.wait_until("an idle mirror", |regions| are_caught_up(&[&regions.destination])).await?;
         self.check_replicas(&self.destination)?;
+
+        // Once the mirror has caught up, if need be after a recovery, the deleted record must be
+        // gone.
         self.book.borrow_mut().decide(&[(0, offset)], Fate::Deleted);
         self.catch_up().await?;
         self.start_writers().await

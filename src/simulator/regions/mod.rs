@@ -4,8 +4,10 @@
 //! producers move, and the east mirrors back (failback). Some runs switch a second time. Faults are injected
 //! throughout.
 //!
-//! In two thirds of the runs the operator does more, as `story` has drawn it: `history` has clusters with different
-//! retentions, `markers` a compacted topic that stands still, and `losses` a source that loses records.
+//! In two thirds of the runs the operator does more, as drawn in the run's *story*: `history` has
+//! clusters with different retentions, `markers` a compacted topic that stands still, and `losses`
+//! a source that loses records. A run without any of these is *plain*. The `book` is the model of
+//! what the topic must contain.
 //!
 //! # Invariants
 //!
@@ -48,6 +50,7 @@ use tokio::time::Instant;
 
 use self::book::Book;
 use self::orders::Order;
+use self::steps::NO_FAULTS;
 use self::story::Story;
 use crate::clients::writers;
 use crate::counts::Event;
@@ -67,6 +70,9 @@ use vltava_runtime::task;
 pub(super) const TOPIC: &str = "orders";
 /// The number of partitions of the mirrored topic.
 pub(super) const PARTITIONS: PartitionId = 2;
+/// The subnets of the two clusters, which also serve as their indexes.
+const EAST: u8 = 0;
+const WEST: u8 = 1;
 /// The approximate number of fault periods in a run. The run's steps are divided among them.
 const STRETCHES: usize = 8;
 /// Like `STRETCHES`, in a run whose story gives the operator more to do.
@@ -117,21 +123,24 @@ pub(super) struct Regions {
 }
 
 impl Regions {
-    /// Creates both clusters, with their machines switched off. Without a `story` the seed draws one.
+    /// Creates both clusters, with their machines switched off. `steps` is the number of faults in
+    /// the whole run. Without a `story` the seed draws one.
     pub(super) fn new(seed: u64, steps: usize, story: Option<Story>, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
         let story = story.unwrap_or_else(|| Story::draw(&mut random));
         event_log.note(format!("{story:?}"));
 
         let network = Network::new(random.next_u64());
-        let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
-            let features = Features { tiering: story.is_hub && subnet == 1, ..Features::default() };
+        let [source, destination] = [(EAST, "east: "), (WEST, "west: ")].map(|(subnet, prefix)| {
+            let features =
+                Features { tiering: story.is_hub && subnet == WEST, ..Features::default() };
             let mut site = Site::new(&mut random, features, subnet);
             story.adjust(subnet, &mut site.defaults);
             let world_random = Random::new(random.next_u64());
             World::in_network(site, network.clone(), world_random, event_log.with_prefix(prefix))
         });
 
+        let stretches = if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY };
         Self {
             book: Rc::new(RefCell::new(Book::new(event_log.clone(), story.is_compacted))),
             event_log,
@@ -140,8 +149,7 @@ impl Regions {
             source,
             destination,
             images: [None, None],
-            steps_per_stretch: steps
-                / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
+            steps_per_stretch: steps / stretches,
             writers: Vec::new(),
             writer_starts: 0,
             common_ends: Vec::new(),
@@ -160,7 +168,7 @@ impl Regions {
     /// roles once or twice, and checks the records of both.
     pub(super) async fn run_to_end(mut self) -> Option<()> {
         self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
-        self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
+        self.reach("a topic and links", Some(Order::SetUp), NO_FAULTS, Self::is_set_up).await?;
         if let Some(history) = self.story.history {
             self.migrate_history(history).await?;
             self.start_writers().await?;
@@ -177,9 +185,10 @@ impl Regions {
             self.lose_records(loss).await?;
         }
 
-        // The operator's additional actions cost about as much as a second switch of the primary cluster.
-        let switches = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
-        for _ in 0..switches {
+        // Each swap is followed by a failback, in which the old source mirrors the new one. Only a
+        // plain run may swap twice, because a story costs about as much as a second swap.
+        let swaps = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
+        for _ in 0..swaps {
             self.swap_roles().await?;
             self.start_writers().await?;
             if self.story.history.is_some() || self.story.is_compacted || self.has_diverged {
@@ -194,6 +203,7 @@ impl Regions {
 
         self.end_writers().await?;
         self.wait_until("the same ends on all replicas", Self::is_fully_caught_up).await?;
+        // Each cluster compacts at its own times, so compacted logs need not have the same bytes.
         if !self.story.is_compacted {
             self.compare_bytes();
         }
@@ -240,9 +250,9 @@ impl Regions {
         self.destination.event_log.note("the mirror starts here");
         let is_way_back = self.event_log.counts().get(Event::MirrorStart) > 0;
         self.event_log.count(Event::MirrorStart, 1);
-        self.event_log.count(Event::Failback, usize::from(is_way_back));
+        self.event_log.count_if(Event::Failback, is_way_back);
         let existing = self.topic_id(&self.destination);
-        self.destination.replicas.ignore(existing);
+        self.destination.replicas.exempt_topic(existing);
         self.common_ends.clear();
     }
 
@@ -261,10 +271,10 @@ impl Regions {
         )
         .await?;
 
-        self.destination.replicas.ignore(None);
+        self.destination.replicas.exempt_topic(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
         // Waits for pending requests: a late start request could restart the mirror after the next stop.
-        self.settle().await
+        self.await_late_requests().await
     }
 
     /// Lets the mirror run through a period of faults, perhaps with a pause.
@@ -274,12 +284,12 @@ impl Regions {
         // Runs with additional operator actions have pauses of their own.
         if self.story.is_plain() && self.random.below(3) == 0 {
             self.event_log.count(Event::Pause, 1);
-            self.change_phase(Action::Pause, Phase::Paused, 0).await?;
+            self.change_phase(Action::Pause, Phase::Paused, NO_FAULTS).await?;
             // Waits, so that no late request to pause arrives after the one to resume.
             self.run_for(REQUEST_DELAY_MAX).await?;
             self.try_write_to_mirror().await?;
             self.inject_faults(self.steps_per_stretch / 2).await?;
-            self.change_phase(Action::Resume, Phase::Mirroring, 0).await?;
+            self.change_phase(Action::Resume, Phase::Mirroring, NO_FAULTS).await?;
         }
         Some(())
     }
@@ -287,7 +297,9 @@ impl Regions {
     /// Stops the mirror, gracefully or by a failover, and checks that exactly the records that the
     /// stop reports are lost. Then the clusters swap their roles.
     async fn swap_roles(&mut self) -> Option<()> {
+        // Suspend the comparison of the clusters' logs while the mirror stops.
         self.common_ends.clear();
+        // The time of the request for a graceful stop; `None` after a failover.
         let asked_at = match self.random.below(2) {
             0 if !self.has_diverged => Some(self.stop_gracefully().await?),
             _ => {
@@ -312,6 +324,9 @@ impl Regions {
             checks::are_caught_up(&[&regions.destination])
         })
         .await?;
+
+        // From now on the book expects the losses and aborts that the stop has reported, and no
+        // others.
         for (partition, stop) in (0..).zip(&stops) {
             self.check_transactions(partition, stop);
             self.book.borrow_mut().apply_stop(partition, stop);
@@ -355,7 +370,7 @@ impl Regions {
         // All nodes may die at once only when the source is healthy.
         self.wait_until("a healthy source", |regions| regions.source.is_fully_in_sync()).await?;
         self.cut_link();
-        self.source.pause(3_000).await;
+        self.source.pause_up_to(3_000).await;
         if self.random.below(4) > 0 {
             self.kill_source();
         }
@@ -376,7 +391,8 @@ impl Regions {
     fn stops(&self) -> Option<Vec<Stop>> {
         let stops: Option<Vec<_>> = self.stored().into_iter().map(|stored| stored.stop).collect();
         if stops.is_none() {
-            self.event_log.report("the mirror is stopped, and a partition does not say where");
+            self.event_log
+                .report_violation("the mirror is stopped, and a partition does not say where");
         }
         stops
     }

@@ -1,4 +1,5 @@
-//! The operator's requests.
+//! The requests, or *orders*, of the simulated operator in a run with two clusters, in which the
+//! destination mirrors a topic of the source. Each cluster has a *link* to the other.
 
 use super::story::DAY_MS;
 use super::{PARTITIONS, Regions, TOPIC, hub, topic_in};
@@ -45,43 +46,46 @@ pub(super) fn operator(world: &World) -> Client {
 }
 
 impl Regions {
-    /// Sends the requests of one order, once.
+    /// Sends the requests of one order, once. The caller repeats the order until it has had its
+    /// effect.
     pub(super) async fn send_order(&self, order: Order) -> Result<(), ClientError> {
         let mut at_destination = operator(&self.destination);
         let mut at_source = operator(&self.source);
-        let start = |truncate| Start { truncate, replication_factor: Some(3) };
         let topic = topic_in(&self.destination);
 
         match order {
             Order::DeleteSource => {
+                let timeout_ms = 5_000;
                 vltava_client::admin::topics::delete(
                     &mut at_source.cluster,
                     vec![TOPIC.to_owned()],
-                    5_000,
+                    timeout_ms,
                 )
                 .await
             }
             Order::SetUp => {
                 create_topic(&mut at_source, &self.story.topic_settings()).await?;
+                // In some runs the operator creates the destination's topic too, to give it its own
+                // retention.
                 if let Some(settings) = self.story.standby_settings() {
                     create_topic(&mut at_destination, &settings).await?;
                 }
+
                 let back = self.link(&self.source, &self.destination);
                 mirrors::create(&mut at_source.cluster, &back).await?;
-                mirrors::create(
-                    &mut at_destination.cluster,
-                    &self.link(&self.destination, &self.source),
-                )
-                .await
+                let forth = self.link(&self.destination, &self.source);
+                mirrors::create(&mut at_destination.cluster, &forth).await
             }
             Order::Start => {
-                mirrors::start(&mut at_destination.cluster, LINK, topic, start(true)).await
+                let start = Start { truncate: true, replication_factor: Some(3) };
+                mirrors::start(&mut at_destination.cluster, LINK, topic, start).await
             }
             Order::StartAfterPreview => {
                 let lost = mirrors::preview(&mut at_destination.cluster, LINK, topic).await?;
                 let truncate = lost.into_values().any(|loss| loss.total() > 0);
                 self.has_truncated.set(self.has_truncated.get() || truncate);
-                mirrors::start(&mut at_destination.cluster, LINK, topic, start(truncate)).await
+                let start = Start { truncate, replication_factor: Some(3) };
+                mirrors::start(&mut at_destination.cluster, LINK, topic, start).await
             }
             Order::Change(action) => {
                 mirrors::change(&mut at_destination.cluster, topic, action).await
@@ -116,6 +120,8 @@ impl Regions {
                 match elect(&mut at_source.cluster, Election::Unclean, Some(&partitions), 5_000)
                     .await
                 {
+                    // A refusal is no failure of the order: the caller looks whether there are
+                    // leaders.
                     Ok(_) | Err(ClientError::Api(_)) => Ok(()),
                     Err(error) => Err(error),
                 }

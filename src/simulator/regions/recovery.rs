@@ -1,7 +1,10 @@
-//! A mirror that is paused or has failed, and the operator's ways to make it match its source again.
+//! A mirror that is paused or has failed in a run with two clusters, and the operator's ways to
+//! make it match its source again. The methods return `None` after a violated invariant, which ends
+//! the run.
 
 use super::checks::{are_caught_up, ends, has_deleted, last_batch, views};
 use super::orders::Order;
+use super::steps::NO_FAULTS;
 use super::{PARTITIONS, REQUEST_DELAY_MAX, Regions};
 use crate::counts::Event;
 use vltava_client::mirrors::Action;
@@ -18,8 +21,8 @@ impl Regions {
             return Some(());
         }
         self.event_log.count(Event::Pause, 1);
-        self.change_phase(Action::Pause, Phase::Paused, 0).await?;
-        self.settle().await
+        self.change_phase(Action::Pause, Phase::Paused, NO_FAULTS).await?;
+        self.await_late_requests().await
     }
 
     /// Lets the mirror go on, if it is held.
@@ -27,14 +30,14 @@ impl Regions {
         self.is_link_cut = false;
         self.heal();
         if self.phase() != Some(Phase::Mirroring) {
-            self.change_phase(Action::Resume, Phase::Mirroring, 0).await?;
-            self.settle().await?;
+            self.change_phase(Action::Resume, Phase::Mirroring, NO_FAULTS).await?;
+            self.await_late_requests().await?;
         }
         Some(())
     }
 
     /// Waits until no operator request is in flight, because a late one could undo the next request.
-    pub(super) async fn settle(&mut self) -> Option<()> {
+    pub(super) async fn await_late_requests(&mut self) -> Option<()> {
         self.heal();
         self.wait_until("a healthy destination", |regions| regions.destination.is_fully_in_sync())
             .await?;
@@ -67,18 +70,18 @@ impl Regions {
     /// Nobody writes.
     pub(super) async fn catch_up(&mut self) -> Option<()> {
         let id = self.topic_id(&self.destination);
-        self.destination.replicas.ignore(id);
+        self.destination.replicas.exempt_topic(id);
         self.common_ends.clear();
         let goal = "the source's records in the mirror";
         let faults = self.steps_per_stretch / 2;
         self.reach(goal, Some(Order::Recover), faults, Self::has_caught_up).await?;
 
         self.may_fail = false;
-        self.destination.replicas.ignore(None);
+        self.destination.replicas.exempt_topic(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
 
         let has_recovered = self.has_recovered.take();
-        self.event_log.count(Event::Recovery, usize::from(has_recovered));
+        self.event_log.count_if(Event::Recovery, has_recovered);
         let was_allowed = has_recovered || self.follows_losses();
         if was_allowed && self.must_keep_history(&self.destination) && has_deleted(&self.source) {
             // The mirror may have been copied again from the source's log start.
@@ -88,8 +91,9 @@ impl Regions {
         self.read_back(&self.destination).await
     }
 
-    /// Ends the producers, and fails back as the manual describes it: with `--truncate` only if the
-    /// preview counts records that would be truncated.
+    /// Ends the producers, and *fails back*: makes the former source a mirror of the present one.
+    /// As the manual describes it, the operator passes `--truncate` only if the preview counts
+    /// records that would be truncated.
     pub(super) async fn fail_back_with_preview(&mut self) -> Option<()> {
         self.end_writers().await?;
         self.wait_until("idle clusters", |regions| {
@@ -97,23 +101,23 @@ impl Regions {
         })
         .await?;
 
+        // Does the former source still have records that the present one has deleted?
         let log_start = |world, partition| {
             views(world, partition).iter().map(|(_, view)| view.log_start_offset()).max()
         };
         let has_older_records = (0..PARTITIONS).any(|partition| {
             log_start(&self.destination, partition) < log_start(&self.source, partition)
         });
-        self.event_log.count(Event::FailbackWithHistory, usize::from(has_older_records));
+        self.event_log.count_if(Event::FailbackWithHistory, has_older_records);
 
         self.announce_start();
         self.may_fail = true;
         self.has_truncated.set(false);
-        let is_started = |regions: &Self| regions.phase() == Some(Phase::Mirroring);
         self.reach(
             "the failback",
             Some(Order::StartAfterPreview),
             self.steps_per_stretch / 2,
-            is_started,
+            |regions| regions.phase() == Some(Phase::Mirroring),
         )
         .await?;
         self.inherit_retention(has_older_records);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::book::{Batch, Book};
+use super::book::{Batch, Book, NO_PRODUCER_ID};
 use super::orders::{Order, operator};
 use super::{PARTITIONS, Regions, TOPIC, topic_in};
 use crate::clients::writers;
@@ -17,6 +17,8 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{Offset, PartitionId};
 
+/// For the parameter `faults_max` of [`Regions::reach`].
+pub(super) const NO_FAULTS: usize = 0;
 /// How long the clusters may take to reach an awaited state after the last fault.
 const GOAL_MAX: Duration = Duration::from_secs(180);
 /// How long the operator waits for one request.
@@ -46,13 +48,14 @@ impl Regions {
         goal: &str,
         is_reached: impl Fn(&Self) -> bool,
     ) -> Option<()> {
-        self.reach(goal, None, 0, is_reached).await
+        self.reach(goal, None, NO_FAULTS, is_reached).await
     }
 
-    /// Repeats `order`, if there is one, until `is_reached`.
+    /// Repeats the operator's request `order`, if there is one, until `is_reached` holds.
     ///
     /// A random number of faults, up to `faults_max`, strikes first. After them the clusters are
-    /// healed, and must reach the state within `GOAL_MAX`. Otherwise a finding names the `goal`.
+    /// repaired, and must reach the state within `GOAL_MAX`. Otherwise a violation is reported, in
+    /// which `goal` describes the state. Returns `None` after any violation.
     pub(super) async fn reach(
         &mut self,
         goal: &str,
@@ -74,8 +77,9 @@ impl Regions {
                 // Waits only briefly before the fault, because a failover is over in a fraction of a second.
                 let pause_ms = self.random.below(150) as u64;
                 self.run_for(Duration::from_millis(pause_ms)).await?;
-                self.event_log.count(Event::FaultInChange, usize::from(!is_reached(self)));
+                self.event_log.count_if(Event::FaultInChange, !is_reached(self));
                 self.inject_fault().await?;
+                // While the mirror changes its phase, it must still refuse the writes of clients.
                 if matches!(order, Some(Order::Change(_))) && self.random.below(3) == 0 {
                     self.try_write_to_mirror().await?;
                 }
@@ -106,7 +110,7 @@ impl Regions {
 
         let refusal = refusal.map(|error| format!(": {error}")).unwrap_or_default();
         let seconds = GOAL_MAX.as_secs();
-        self.event_log.report(format!(
+        self.event_log.report_violation(format!(
             "{seconds} s after all faults, the run still waits for {goal}{refusal}"
         ));
     }
@@ -137,7 +141,7 @@ impl Regions {
     pub(super) async fn append_to_all(&mut self) -> Option<Vec<Offset>> {
         let mut ends = Vec::new();
         for partition in 0..PARTITIONS {
-            let (offset, _) = self.append(partition, |book| book.draft(-1, 1)).await?;
+            let (offset, _) = self.append(partition, |book| book.draft(NO_PRODUCER_ID, 1)).await?;
             ends.push(offset + 1);
         }
         Some(ends)
@@ -149,10 +153,11 @@ impl Regions {
         let value = format!("intruder/{}", self.random.next_u64());
         let code = writers::intrude(&mut client, value).await;
         self.run_for(CHECK_INTERVAL).await?;
-        self.event_log
-            .count(Event::RefusedWrite, usize::from(code == Some(ErrorCode::PolicyViolation)));
+        self.event_log.count_if(Event::RefusedWrite, code == Some(ErrorCode::PolicyViolation));
         if code == Some(ErrorCode::None) && self.phase() != Some(Phase::Stopped) {
-            self.destination.event_log.report(format!("{TOPIC} is mirrored, and takes a write"));
+            self.destination
+                .event_log
+                .report_violation(format!("{TOPIC} is mirrored, and takes a write"));
         }
         self.check_invariants()
     }

@@ -1,4 +1,5 @@
-//! The operator's actions in a seed, besides starting and stopping the mirror. A third of the seeds has none.
+//! The *story* of a run with two clusters: what happens besides starting and stopping the mirror
+//! that copies a topic from the east cluster to the west. A third of the seeds has none.
 
 use vltava_protocol::random::Random;
 use vltava_protocol::types::Millis;
@@ -80,6 +81,8 @@ impl Story {
     /// Draws a story: in a third of the cases with old records, in a sixth with a compacted topic,
     /// and independently of that, in a third with a source that loses records.
     pub(super) fn draw(random: &mut Random) -> Self {
+        // Both scenarios are drawn first, whether or not they are used. Repeated entries are more
+        // likely.
         let history = History {
             month: *random.one(&MONTHS),
             excludes: [random.below(2) == 0, random.below(2) == 0],

@@ -1,5 +1,7 @@
-//! Planned switches under producers that never restart. Two operators give commands at once, and end them at any
-//! point, while nodes and the link fail.
+//! Planned switches under producers that never restart. A *switch* moves the clients from the
+//! source cluster to the one that mirrors it, and reverses the mirror. Switches are numbered by
+//! their *serial*. Two operators give commands at once, and end them at any point, while nodes and
+//! the link fail.
 //!
 //! # Invariants
 //!
@@ -13,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::orders::{LINK, Order};
+use super::steps::NO_FAULTS;
 use super::{Regions, TOPIC};
 use crate::counts::Event;
 use crate::world::World;
@@ -25,17 +28,23 @@ use vltava_runtime::task;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How often the clusters are checked for the next step of a switch, at which a mishap is aimed.
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The values of the parameter `cancels`.
+const RUN: bool = false;
+const CANCEL: bool = true;
 
 impl Regions {
     /// Carries out a whole run with two planned switches, each of which is disturbed and then
     /// finished or taken back. The producers must go on after each.
     pub(crate) async fn run_planned_switches(mut self) -> Option<()> {
         self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
-        self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
-        self.reach("the start of the mirror", Some(Order::Start), 0, Self::is_aligned).await?;
+        self.reach("a topic and links", Some(Order::SetUp), NO_FAULTS, Self::is_set_up).await?;
+        self.reach("the start of the mirror", Some(Order::Start), NO_FAULTS, Self::is_aligned)
+            .await?;
         self.event_log.count(Event::MirrorStart, 1);
         self.start_writers().await?;
 
+        // The producers stay the same when the clusters swap their roles, so keep hold of their
+        // state.
         let clients = self.source.shared.clone();
         for serial in 1..=2 {
             let commands = self.disturb(serial).await?;
@@ -61,8 +70,9 @@ impl Regions {
         self.read_back(&self.destination).await
     }
 
-    /// Starts a command that runs the switch `serial`, or that `cancels` it. The command is killed
-    /// after `life`.
+    /// Spawns an operator's command that runs the switch `serial`, or takes it back if `cancels` is
+    /// set. The command is killed after the time `life`. Its outcome is only logged: the checks
+    /// look at the clusters.
     fn start_command(&self, serial: i64, cancels: bool, life: Duration) -> JoinHandle<()> {
         let [mut source, mut destination] = [&self.source, &self.destination]
             .map(|world| world.shared.tool(Duration::from_secs(3)));
@@ -95,26 +105,28 @@ impl Regions {
         })
     }
 
-    /// Begins a switch, and aims faults, kills and a second operator at its steps. Returns the commands.
+    /// Begins the switch `serial`, and disturbs it four times, each time just after one of its
+    /// steps. Returns the commands, which may still run.
     async fn disturb(&mut self, serial: i64) -> Option<Vec<JoinHandle<()>>> {
-        let mut commands = vec![self.start_command(serial, false, 10 * PATIENCE)];
+        let mut commands = vec![self.start_command(serial, RUN, 10 * PATIENCE)];
         for _ in 0..4 {
             for _ in 0..=self.random.below(2) {
                 self.await_step(serial).await?;
             }
             sleep(STEP_POLL_INTERVAL * self.random.below(4) as u32).await;
-            self.event_log
-                .count(Event::DisturbedSwitch, usize::from(self.outcome(serial).is_none()));
+            self.event_log.count_if(Event::DisturbedSwitch, self.outcome(serial).is_none());
 
             let life = Duration::from_millis(*self.random.one(&[20, 100, 500, 60_000]));
+            // Kill all commands, let a second operator cancel or run the same switch, or inject a
+            // fault.
             match self.random.below(6) {
                 0 => {
                     for command in commands.drain(..) {
                         command.abort();
                     }
                 }
-                1 => commands.push(self.start_command(serial, true, life)),
-                2 => commands.push(self.start_command(serial, false, life)),
+                1 => commands.push(self.start_command(serial, CANCEL, life)),
+                2 => commands.push(self.start_command(serial, RUN, life)),
                 _ => self.inject_fault().await?,
             }
         }
@@ -145,9 +157,9 @@ impl Regions {
 
         // Sometimes the operator first tries to cancel the switch.
         if self.random.below(4) == 0 {
-            self.run_command(serial, true).await?;
+            self.run_command(serial, CANCEL).await?;
         }
-        self.run_command(serial, false).await?;
+        self.run_command(serial, RUN).await?;
         self.wait_until("a switch that is finished or taken back", |regions| {
             regions.outcome(serial).is_some()
         })

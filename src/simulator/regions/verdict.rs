@@ -1,4 +1,5 @@
-//! Reads the records of both clusters, and compares them with the acknowledged batches in the `Book`.
+//! Reads the records of both clusters at the end of a run with a mirror, and compares them with the
+//! `Book`, the model that has all acknowledged batches.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +30,7 @@ impl Regions {
             let found = world.read_from(&mut client, &tp, start, 0).await?;
             let book = self.book.borrow();
             if let Some(difference) = book.difference(partition, &found, required..Offset::MAX) {
-                world.event_log.report(difference);
+                world.event_log.report_violation(difference);
             }
         }
         self.stop_on_finding()
@@ -44,15 +45,16 @@ impl Regions {
                 let Some(found) = committed_records(&view, end) else { continue };
                 let found = found.into_iter().collect_map();
                 if let Some(difference) = book.difference(partition, &found, required..end) {
-                    world.event_log.report(format!("on node {node}, {difference}"));
+                    world.event_log.report_violation(format!("on node {node}, {difference}"));
                 }
             }
         }
         self.stop_on_finding()
     }
 
-    /// Each record that has left the topic although nobody requested its deletion must still be readable: in a log, or
-    /// in a mirror's backup file.
+    /// Checks that each record that has left the topic without a request for its deletion is still
+    /// readable: in a log of either cluster, or *set aside* in the files that a mirror saves before
+    /// it truncates.
     pub(super) fn check_survivors(&self) {
         for partition in 0..PARTITIONS {
             let mut found = Vec::new();
@@ -69,12 +71,14 @@ impl Regions {
             }
 
             let book = self.book.borrow();
+            // The first comparison only serves to count the records that the saved files have
+            // rescued.
             let missing_from_logs = book.missing(partition, &found).len();
             found.extend(aside);
             let missing = book.missing(partition, &found);
             self.event_log.count(Event::SetAside, missing_from_logs - missing.len());
             if let Some((offset, value)) = missing.first() {
-                self.event_log.report(format!(
+                self.event_log.report_violation(format!(
                     "{value} of {TOPIC}-{partition}@{offset} is in neither cluster, and not set aside"
                 ));
             }

@@ -127,9 +127,11 @@ impl Member {
         Ok(())
     }
 
-    /// Stalls, leaves or crashes, and is silent for longer than a session. Unless the member has
-    /// crashed, it then commits as if nothing had happened.
+    /// Makes this member stall, leave or crash, and keeps it silent for longer than a session.
+    /// Unless it has crashed, it then commits as if nothing had happened. The coordinator must
+    /// refuse those commits if another member has taken over.
     async fn stay_away(&mut self) {
+        // A stall is listed twice to make it twice as likely.
         let (event, verb) = *self.client.random.one(&[
             (Event::MemberStall, "stalls"),
             (Event::MemberStall, "stalls"),
@@ -149,6 +151,7 @@ impl Member {
             }
             self.commit_positions().await;
         }
+        // A stalled member does not know that it was removed, and keeps its member id.
         if event != Event::MemberStall {
             self.forget_membership();
         }

@@ -96,8 +96,10 @@ impl Member {
             let joined = self.join().await?;
             self.sync(joined).await?;
         }
-        let id = |tp: &TopicPartition| self.client.cluster.topic_id(&tp.topic);
-        Ok(self.named.iter().filter_map(|tp| Some((id(tp)?, tp.partition))).collect())
+        let cluster = &self.client.cluster;
+        let parts =
+            self.named.iter().filter_map(|tp| Some((cluster.topic_id(&tp.topic)?, tp.partition)));
+        Ok(parts.collect())
     }
 
     /// Sends a classic heartbeat.
@@ -151,18 +153,20 @@ impl Member {
         Ok(())
     }
 
-    /// Deals the partitions out to the members, whom only the group's leader gets to know. Each
-    /// generation shifts them to the next member.
+    /// Assigns the partitions round-robin, as the leader of a classic group does. Only the leader's
+    /// JoinGroup response lists the members, so for any other member the result is empty.
     fn assign(
         &self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let mut tps = topics::partitions(&self.client.shared.site);
         tps.retain(|tp| tp.topic == TOPIC);
+        // Any further topic is one that is being deleted and restored. It has one partition.
         tps.extend(self.topics[1..].iter().map(|topic| TopicPartition::new(topic, 0)));
 
         let count = joined.members.len();
         let mut assignments = Vec::new();
+        // Starting from the generation shifts the partitions to another member at each rebalance.
         for (turn, member) in (joined.generation_id.unsigned_abs() as usize..).zip(&joined.members)
         {
             let dealt = tps.iter().skip(turn % count).step_by(count);

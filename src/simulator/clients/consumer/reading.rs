@@ -1,4 +1,9 @@
-//! How a member gets its offsets, consumes and commits. It reports skipped records, and commits of fenced members.
+//! How a simulated member of a consumer group gets its offsets, consumes and commits. It reports
+//! two violations: skipped records, and accepted commits of a *fenced* member, which is one whose
+//! partition another member has provably taken over.
+//!
+//! Besides [`TOPIC`], members may read a topic that the `undoer` client deletes and restores.
+//! Meanwhile a *namesake* may exist: a new topic with the same name.
 
 use tokio::time::Instant;
 
@@ -10,6 +15,8 @@ use vltava_client::{ClientError, fetch, partition, requests};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 
+/// The last version of OffsetCommit that names topics.
+const OFFSETS_BY_NAME: i16 = 9;
 /// The first version of OffsetCommit and of OffsetFetch with topic ids, and that of Fetch.
 const OFFSETS_BY_ID: i16 = 10;
 const FETCH_BY_ID: i16 = 13;
@@ -31,7 +38,8 @@ impl Member {
         Ok(())
     }
 
-    /// The position at the group's committed offset; none while the member or the coordinator lacks the topic.
+    /// Fetches the group's committed offset for `part`, and returns it as the member's position.
+    /// `None` while the member or the coordinator does not know the topic.
     async fn committed(&mut self, part: Part) -> Result<Option<Position>, ClientError> {
         let (topic_id, partition) = part;
         let name =
@@ -39,6 +47,7 @@ impl Member {
         let Some(name) = name else { return Ok(None) };
         let tp = TopicPartition::new(name, partition);
 
+        // The topic is named by its id below, so its name stays empty.
         let mut request = requests::committed(self.protocol.group(), "");
         let group = &mut request.groups[0];
         if self.protocol == Protocol::Consumer {
@@ -56,8 +65,9 @@ impl Member {
         let Some(stored) = partitions.find(|partition| partition.error_code == 0) else {
             return Ok(None);
         };
+        // A fenced member marks its commits, so that a stored one is recognized here.
         if stored.metadata.as_deref() == Some(FENCED) {
-            self.report(&format!("has stored a fenced commit for {tp}"));
+            self.report_violation(&format!("has stored a fenced commit for {tp}"));
         }
 
         self.client.shared.event_log.count(Event::AssignedPartition, 1);
@@ -73,15 +83,16 @@ impl Member {
     async fn read(&mut self, position: &mut Position) -> Option<()> {
         let shared = self.client.shared.clone();
         let tp = position.tp.clone();
-        // Any other topic is the one that `undoer` deletes and restores. Only its original records
-        // count, not those of a namesake.
-        let undone = match &*tp.topic {
-            TOPIC => None,
-            _ => Some(
-                shared.groups.borrow().undone.clone().filter(|undone| undone.tp == tp)?.records,
-            ),
+        // For the topic that is deleted and restored, only its original records must be consumed,
+        // not those of a namesake. `None` stands for `TOPIC`, all of whose records must be.
+        let originals = if tp.topic == TOPIC {
+            None
+        } else {
+            let undone = shared.groups.borrow().undone.clone();
+            Some(undone.filter(|undone| undone.tp == tp)?.records)
         };
-        let start = undone.as_ref().and_then(|records| records.keys().next().copied()).unwrap_or(0);
+        let start =
+            originals.as_ref().and_then(|records| records.keys().next().copied()).unwrap_or(0);
         let first_unconsumed = shared.groups.borrow_mut().progress(self.protocol, &tp).next();
         let fetched =
             self.fetch(position, position.offset.min(first_unconsumed).max(start)).await?;
@@ -89,10 +100,12 @@ impl Member {
         let mut groups = shared.groups.borrow_mut();
         let consumed = &mut groups.progress(self.protocol, &tp).consumed;
         for (offset, value) in fetched {
-            let counts = undone.as_ref().is_none_or(|records| records.get(&offset) == Some(&value));
+            let is_required =
+                originals.as_ref().is_none_or(|records| records.get(&offset) == Some(&value));
+            // A record before the position was skipped, unless some member has consumed it.
             if offset < position.offset {
-                if counts && !consumed.contains(&offset) {
-                    self.report(&format!(
+                if is_required && !consumed.contains(&offset) {
+                    self.report_violation(&format!(
                         "skips {tp}@{offset}, and goes on at {}",
                         position.offset
                     ));
@@ -103,14 +116,15 @@ impl Member {
 
             position.offset = offset + 1;
             position.is_committed = false;
-            if counts {
+            if is_required {
                 consumed.insert(offset);
             }
-            if undone.is_none() {
+            if originals.is_none() {
                 shared.known.borrow_mut().learn(&tp, offset, &value, "consumed in a group");
                 shared.event_log.count(Event::GroupRecord, 1);
-            } else if counts {
-                // One record in a round, so that some are left at the deletion, and a namesake's position is ahead.
+            } else if is_required {
+                // Consume only one record in a round. Then some are still unread when the topic is
+                // deleted, and a wrongly kept position in the namesake would skip them.
                 break;
             }
         }
@@ -126,7 +140,7 @@ impl Member {
         match records::read(&data, from) {
             Ok((records, _)) => Some(records),
             Err(error) => {
-                self.report(&format!("cannot read {tp}@{from}: {error}"));
+                self.report_violation(&format!("cannot read {tp}@{from}: {error}"));
                 None
             }
         }
@@ -163,8 +177,8 @@ impl Member {
         tp.topic == TOPIC && groups.progress(self.protocol, tp).is_fenced(membership)
     }
 
-    /// Sends one commit as `membership`, and returns whether it is accepted. Reports a finding if
-    /// the commit of a fenced member is.
+    /// Commits `position` once, under the member id and epoch of `membership`. Returns whether the
+    /// commit is accepted. Reports a violation if it is accepted although the member is fenced.
     async fn commit(
         &mut self,
         membership: &Membership,
@@ -178,9 +192,16 @@ impl Member {
         let topic = &mut request.topics[0];
         topic.topic_id = position.topic_id;
         topic.partitions[0].partition_index = tp.partition;
+        // Mark a fenced member's commit, so that `committed` notices if it was stored after all.
         topic.partitions[0].committed_metadata = is_fenced.then(|| FENCED.to_owned());
-        // In the consumer protocol the name is enough: the coordinator knows whether the member has a namesake.
-        let version = OFFSETS_BY_ID - i16::from(self.protocol == Protocol::Consumer);
+        // A commit with a position in a namesake must not count for the restored topic. The classic
+        // member rules that out by the topic id. In the consumer protocol the coordinator knows
+        // which of the two topics the member is assigned, so it must get this right even if the
+        // commit has only the name.
+        let version = match self.protocol {
+            Protocol::Classic => OFFSETS_BY_ID,
+            Protocol::Consumer => OFFSETS_BY_NAME,
+        };
 
         let sent = Instant::now();
         let answer = self.ask(&request, version, TIME_LIMIT_MS).await?;
@@ -189,7 +210,7 @@ impl Member {
         let shared = &self.client.shared;
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) if is_fenced => {
-                self.report(&format!(
+                self.report_violation(&format!(
                     "has accepted a fenced commit for {tp} in epoch {}",
                     membership.epoch
                 ));
@@ -213,13 +234,17 @@ impl Member {
                 };
                 shared.event_log.count(event, 1);
             }
+            // Other errors are normal during faults, and prove nothing.
             _ => {}
         }
         Ok(code == 0)
     }
 
-    fn report(&self, what: &str) {
+    fn report_violation(&self, what: &str) {
         let group = self.protocol.group();
-        self.client.shared.event_log.report(format!("{}: {group} {what}", self.client.name));
+        self.client
+            .shared
+            .event_log
+            .report_violation(format!("{}: {group} {what}", self.client.name));
     }
 }

@@ -1,4 +1,8 @@
-//! A client that fills a topic, destroys it or some of its records, and has `operator` undo that.
+//! A client that tests `vltava undo`, the command that takes back a deletion from the data that
+//! brokers keep for a while. It fills a topic, destroys it or some of its records, and has
+//! `operator` run the command. A *namesake* is a new topic that takes the name of the deleted one;
+//! undo moves its records to `NAME-interim`. Deleted records of a living topic return in
+//! `NAME-restored`.
 //!
 //! Faults may destroy what is kept, and then undo must refuse or warn. But after "Done" without a warning, and again
 //! after the same command a second time, each acknowledged record is back at its offset, and none that was deleted by
@@ -51,7 +55,7 @@ pub(super) async fn run(mut client: Client) {
         for name in [format!("{name}-restored"), format!("{name}-interim"), name] {
             drop(admin::topics::delete(&mut client.cluster, vec![name], CHANGE_MS).await);
         }
-        client.pause(4_000).await;
+        client.pause_up_to(4_000).await;
     }
 }
 
@@ -66,7 +70,7 @@ async fn fill(client: &mut Client, name: &str, word: &str) -> Option<Records> {
         let value = format!("{name}/{word}/{number}");
         let batch = requests::batch(std::slice::from_ref(&value), None);
         records.insert(client.deliver(&tp, batch, ErrorCode::is_retriable).await.ok()?, value);
-        client.pause(300).await;
+        client.pause_up_to(300).await;
     }
     Some(records)
 }
@@ -80,22 +84,26 @@ async fn run_round(client: &mut Client, name: &str) -> Option<()> {
         return shorten_retention(client, name).await;
     }
 
-    // Delete the first records, if any. `records` keeps the deleted ones.
+    // Delete the first zero to two records. Afterwards `records` has the deleted ones.
     let start = *records.keys().nth(client.random.below(3))?;
     let living = records.split_off(&start);
     let request = partitions::delete_records_request([(&tp, start)], 2_000);
-    while !client
-        .ask_leader(&tp, &request, 2)
-        .await
-        .is_ok_and(|answer| answer.topics[0].partitions[0].error_code == 0)
-    {
+    let version = 2;
+    loop {
+        let answer = client.ask_leader(&tp, &request, version).await;
+        if answer.is_ok_and(|answer| answer.topics[0].partitions[0].error_code == 0) {
+            break;
+        }
         client.cluster.forget_leader(&tp);
-        client.pause(500).await;
+        client.pause_up_to(500).await;
     }
 
     if records.is_empty() || client.random.below(2) == 0 {
         return delete_topic(client, name, start, &living).await;
     }
+
+    // The text selects the deletion of records among the changes that `vltava undo` lists. Running
+    // the command a second time must change nothing.
     operator::undo(client, name, &format!(": {start} record")).await?;
     check(client, &format!("{name}-restored"), 0, &records, Event::UndoneRecords).await;
     operator::repeat(client, name).await;
@@ -107,7 +115,7 @@ async fn run_round(client: &mut Client, name: &str) -> Option<()> {
 /// have timestamps of long ago, so any retention deletes them.
 async fn shorten_retention(client: &mut Client, name: &str) -> Option<()> {
     topics::set(client, ResourceType::TOPIC, name, &[("retention.ms", "1000")]).await;
-    client.pause(8_000).await;
+    client.pause_up_to(8_000).await;
     operator::undo(client, name, "retention.ms from -1 to 1000").await?;
     operator::repeat(client, name).await;
     // A broker may describe the setting from old metadata for a while.
@@ -119,15 +127,19 @@ async fn shorten_retention(client: &mut Client, name: &str) -> Option<()> {
             client.shared.event_log.count(Event::UndoneAgain, 1);
             return Some(());
         }
-        client.pause(2_000).await;
+        client.pause_up_to(2_000).await;
     }
-    client.shared.event_log.report(format!("{name} has the wrong retention after its undo"));
+    client
+        .shared
+        .event_log
+        .report_violation(format!("{name} has the wrong retention after its undo"));
     Some(())
 }
 
-/// Deletes the topic `name`, which begins at `start` and has `records`, undoes that, and checks
-/// what returns. Around the deletion a group has an offset, a transaction commits, and sometimes
-/// members consume the topic or a namesake takes its place.
+/// Deletes the topic `name`, which begins at the offset `start` and has `records`. Then undoes
+/// that, and checks what returns: the records, a group's offset, and a transaction that commits at
+/// about the time of the deletion. Sometimes group members consume the topic meanwhile, or a
+/// namesake takes its place. `None` if the round could not be completed.
 async fn delete_topic(
     client: &mut Client,
     name: &str,
@@ -140,20 +152,21 @@ async fn delete_topic(
         .await
         .is_err()
     {
-        client.pause(500).await;
+        client.pause_up_to(500).await;
     }
 
     let has_members = client.shared.site.features.groups && client.random.below(4) > 0;
     if has_members {
         let undone = Undone { tp: tp.clone(), records: records.clone() };
         client.shared.groups.borrow_mut().undone = Some(undone);
-        client.pause(4_000).await;
+        client.pause_up_to(4_000).await;
     }
     let transaction = begin_transaction(client, name).await;
 
-    // By its id: a copy of the request that arrives late must not hit a later topic of this name.
+    // Delete the topic by its id: a copy of the request that arrives late must not hit a later
+    // topic of this name. `UNKNOWN_TOPIC_ID` means that an earlier attempt has worked.
     while client.cluster.topic_id(name).is_none() {
-        client.pause(200).await;
+        client.pause_up_to(200).await;
         drop(client.cluster.metadata(Some(&[name.to_owned()]), false).await);
     }
     let topic = DeleteTopicState { topic_id: client.cluster.topic_id(name)?, ..Default::default() };
@@ -162,19 +175,22 @@ async fn delete_topic(
     while let Err(error) = client.cluster.call(&request).await
         && error.code() != Some(ErrorCode::UnknownTopicId)
     {
-        client.pause(500).await;
+        client.pause_up_to(500).await;
     }
 
     let namesake =
         if client.random.below(2) == 0 { create_namesake(client, name).await } else { None };
+    // The offset and the outcome of the transaction, if the outcome is certain.
     let transaction = match transaction {
         Some((offset, ending)) => ending.await.ok()?.map(|is_committed| (offset, is_committed)),
         None => None,
     };
+    // Give the members time to get a position in the namesake.
     if has_members && namesake.is_some() {
         tokio::time::sleep(MEMBERS_WAIT).await;
     }
 
+    // The text selects the deletion among the changes that `vltava undo` lists.
     operator::undo(client, name, ": deleted").await?;
     // The second round checks that repeating the command changes nothing.
     for event in [Event::UndoneTopic, Event::UndoneAgain] {
@@ -216,7 +232,7 @@ async fn begin_transaction(
     let offset = transactions::write(&mut writer, name, batch.build()).await.ok()?;
     let most_ms = *client.random.one(&[1, 20, 200]);
     let ending = task::spawn(async move {
-        writer.pause(most_ms).await;
+        writer.pause_up_to(most_ms).await;
         let request = transactions::end_request(&writer, producer, true);
         match transactions::end(&mut writer, &request).await {
             Ok(_) => Some(true),
@@ -231,29 +247,31 @@ async fn check_offset(client: &mut Client, tp: &TopicPartition, offset: Offset) 
     let found = loop {
         match offsets::committed(&mut client.cluster, GROUP, Some(std::slice::from_ref(tp))).await {
             Ok(found) => break found.get(tp).map(|committed| committed.offset),
-            Err(_) => client.pause(500).await,
+            Err(_) => client.pause_up_to(500).await,
         }
     };
     if found != Some(offset) {
         client
             .shared
             .event_log
-            .report(format!("{tp} has returned with the offset {found:?}, not {offset}"));
+            .report_violation(format!("{tp} has returned with the offset {found:?}, not {offset}"));
     }
 }
 
-/// Checks that the transaction whose record is at `offset` has the same outcome in the restored
-/// topic.
+/// Checks that the transaction whose record is at `offset` is committed in the restored topic if
+/// `is_committed`, and aborted if not.
 async fn check_transaction(
     client: &mut Client,
     tp: &TopicPartition,
     offset: Offset,
     is_committed: bool,
 ) {
+    // Wait until the transaction has ended, which moves the last stable offset past it.
+    let read_committed = true;
     let partition = loop {
-        match client.fetch(tp, offset, true).await {
+        match client.fetch(tp, offset, read_committed).await {
             Ok(partition) if partition.last_stable_offset > offset => break partition,
-            _ => client.pause(300).await,
+            _ => client.pause_up_to(300).await,
         }
     };
     let is_aborted = partition
@@ -266,27 +284,31 @@ async fn check_transaction(
         return client
             .shared
             .event_log
-            .report(format!("the {outcome} transaction in {tp} has returned otherwise"));
+            .report_violation(format!("the {outcome} transaction in {tp} has returned otherwise"));
     }
     client.shared.event_log.count(Event::UndoneTransaction, 1);
 }
 
-/// Reads a restored topic, which must begin at `start` and have these records.
+/// Checks that the restored topic `name` begins at the offset `start`, and has each of `records` at
+/// its offset. Counts `event` if so, and otherwise reports a violation.
 async fn check(client: &mut Client, name: &str, start: Offset, records: &Records, event: Event) {
     let tp = TopicPartition::new(name, 0);
     let event_log = client.shared.event_log.clone();
     for (offset, value) in records {
+        // Retry until the restored partition has a leader that serves the record.
+        let read_committed = false;
         let partition = loop {
-            match client.fetch(&tp, *offset, false).await {
+            match client.fetch(&tp, *offset, read_committed).await {
                 Ok(partition)
                     if partition.records.as_ref().is_some_and(|bytes| !bytes.is_empty()) =>
                 {
                     break partition;
                 }
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                    return event_log.report(format!("{tp} has returned without offset {offset}"));
+                    return event_log
+                        .report_violation(format!("{tp} has returned without offset {offset}"));
                 }
-                _ => client.pause(300).await,
+                _ => client.pause_up_to(300).await,
             }
         };
 
@@ -297,7 +319,7 @@ async fn check(client: &mut Client, name: &str, start: Offset, records: &Records
         });
         if !is_there || partition.log_start_offset != start {
             let begin = partition.log_start_offset;
-            return event_log.report(format!(
+            return event_log.report_violation(format!(
                 "{tp} must begin at {start} with {value} at {offset}, and begins at {begin}"
             ));
         }

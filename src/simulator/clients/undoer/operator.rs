@@ -23,7 +23,7 @@ pub(super) async fn undo(client: &mut Client, name: &str, what: &str) -> Option<
         if outcomes.iter().any(|outcome| matches!(outcome, Ok(true))) {
             return Some(());
         }
-        client.pause(2_000).await;
+        client.pause_up_to(2_000).await;
     }
     None
 }
