@@ -209,14 +209,17 @@ impl Authorizer {
         if self.is_super_user(who.principal) {
             return Rule::SuperUser;
         }
+        // With Open Policy Agent the caller asks the policy instead. Stored ACLs allow nothing.
         if self.ignores_acls {
             return Rule::DefaultDeny;
         }
+        // The ACLs are not loaded yet.
         if image.provenance.offset < 0 {
             return Rule::NotReady;
         }
 
-        // A login with a membership caches the ACLs that have allowed its frequent actions.
+        // A login with groups (a membership) caches the ACLs that have allowed its frequent
+        // actions. The cache counts only while the ACLs are those for which it was made.
         let granted = who
             .membership
             .filter(|membership| membership.is_for(&image.acls))
@@ -282,6 +285,7 @@ impl Authorizer {
             }
         }
 
+        // Otherwise look for a permission whose whole name or prefix no denial covers.
         let is_denied = |acl: &Acl| {
             let name = &acl.resource_name;
             let is_denied_by_name =
@@ -347,6 +351,7 @@ impl<'a> Search<'a> {
     fn check_pattern(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
         self.covered = true;
         let allowed_before = self.allow;
+        // These are the ACLs of the principal, and those of `User:*`.
         for acl in acls_for_principal(rules, who.principal) {
             if !matches_host(acl, who.host) || !covers_operation(acl, action.operation) {
                 continue;
@@ -359,15 +364,19 @@ impl<'a> Search<'a> {
             }
         }
 
-        let is_wanted = |acl: &Acl| covers_operation(acl, action.operation);
-        match who.membership.and_then(|membership| membership.find(rules, is_wanted)) {
+        let through_membership = who.membership.and_then(|membership| {
+            membership.find(rules, |acl| covers_operation(acl, action.operation))
+        });
+        match through_membership {
             Some(acl) if acl.permission_type == PermissionType::Allow.code() => {
                 self.allow = self.allow.or(Some(acl));
             }
+            // A denial, or no ACL at all.
             denial => self.deny = denial,
         }
 
-        // A pattern such as `*` matches a tag's name too, but must not reveal masked fields.
+        // Reading `/tags/…` reveals masked fields, and needs an ACL that names tags. A pattern such
+        // as `*` matches that name too, so its permission is taken back.
         if self.is_for_tag && self.allow.is_some_and(|acl| !acl.is_of_tags()) {
             self.allow = allowed_before;
         }
@@ -410,8 +419,8 @@ pub(crate) fn matches_host(acl: &Acl, host: &str) -> bool {
 }
 
 fn is_in_range(acl: &Acl, host: &str) -> bool {
-    let range = cidr::Range::parse(&acl.host);
-    range.is_ok_and(|range| host.parse().is_ok_and(|address| range.contains(address)))
+    let Ok(range) = cidr::Range::parse(&acl.host) else { return false };
+    host.parse().is_ok_and(|address| range.contains(address))
 }
 
 /// Whether the ACL applies to `operation`, directly or by implication.

@@ -12,17 +12,17 @@ use vltava_protocol::types::list_items;
 ///
 /// Errors: a message that says what is wrong, without any secret.
 pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
-    for listener in
-        after.listeners().iter().filter(|listener| listener.security_protocol.has_sasl())
-    {
+    for listener in after.listeners().iter() {
+        if !listener.security_protocol.has_sasl() {
+            continue;
+        }
+
         let name = listener.name.as_str();
         let enabled = after.of_listener(name, None, "sasl.enabled.mechanisms").unwrap_or_default();
         for mechanism in list_items(&enabled).filter_map(Mechanism::from_name) {
-            let users = |config: &Config| {
-                config.of_listener(name, Some(mechanism.name()), "sasl.jaas.config")
-            };
-            let old = users(before);
-            let new = users(after);
+            // The JAAS entry lists the users. Only a new or changed one is checked.
+            let old = before.of_listener(name, Some(mechanism.name()), "sasl.jaas.config");
+            let new = after.of_listener(name, Some(mechanism.name()), "sasl.jaas.config");
             let Some(new) = new.filter(|new| old.as_ref() != Some(new)) else { continue };
             sasl::check_change(mechanism, old.as_deref(), &new, after.is_for_nodes(name)).map_err(
                 |why| {
@@ -46,27 +46,30 @@ pub fn check_certificates(
     after: &Config,
     open: &[(String, Arc<ListenerSecurity>)],
 ) -> Result<(), String> {
-    let refused =
-        |name: &str, why| format!("cannot change the TLS settings of listener {name}: {why}");
-
     for (name, security) in open {
         let Some(old) = &security.tls else { continue };
-        let is_kept = after.listeners().iter().any(|listener| listener.name == *name);
-        if is_kept && has_changed_tls(before, after, name) {
-            let checked = load_tls_server(after, name)
-                .and_then(|new| new.map_or(Ok(()), |new| old.check_change(&new)));
-            checked.map_err(|why| refused(name, why))?;
+        let still_exists = after.listeners().iter().any(|listener| listener.name == *name);
+        if !still_exists || !has_changed_tls(before, after, name) {
+            continue;
+        }
+        if let Some(new) = load_tls_server(after, name).map_err(|why| tls_refusal(name, &why))? {
+            old.check_change(&new).map_err(|why| tls_refusal(name, &why))?;
         }
     }
 
     // The broker must also still be able to connect to the controllers.
     let controllers = after.controller_listener_name();
     if has_changed_tls(before, after, &controllers) {
-        let checked =
-            Rehearsal::new(before).renew(after).and_then(|()| to_controllers(after).map(drop));
-        checked.map_err(|why| refused(&controllers, why))?;
+        // Test the new certificates against a stand-in for the controllers' listener, and then
+        // load the other settings of that connection.
+        Rehearsal::new(before).renew(after).map_err(|why| tls_refusal(&controllers, &why))?;
+        to_controllers(after).map_err(|why| tls_refusal(&controllers, &why))?;
     }
     Ok(())
+}
+
+fn tls_refusal(listener: &str, why: &str) -> String {
+    format!("cannot change the TLS settings of listener {listener}: {why}")
 }
 
 /// Whether a dynamic `ssl.*` setting of `listener` differs between the two configurations.

@@ -14,35 +14,40 @@ impl Range {
     /// Parses a range. Bits behind the prefix are allowed, and have no meaning. The error texts are
     /// Kafka's.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let malformed = |why: &str| format!("Could not parse [{text}]{why}");
         let (address, bits) =
-            text.split_once('/').ok_or_else(|| malformed(" - missing prefix length"))?;
-
+            text.split_once('/').ok_or_else(|| malformed(text, " - missing prefix length"))?;
         if !address.contains(':') {
-            let octets: Vec<u32> =
-                address.split('.').map(decimal::<3>).collect::<Option<_>>().unwrap_or_default();
-            let (Ok(octets), Some(bits)) = (<[u32; 4]>::try_from(octets), decimal::<2>(bits))
-            else {
-                return Err(malformed(""));
-            };
-            let octets = [
-                check_octet(octets[0])?,
-                check_octet(octets[1])?,
-                check_octet(octets[2])?,
-                check_octet(octets[3])?,
-            ];
-            if bits > 32 {
-                return Err(format!("Value [{bits}] not in range [0,32]"));
-            }
-            return Ok(Self { address: Ipv4Addr::from(octets).into(), bits });
+            return Self::parse_v4(text, address, bits);
         }
 
-        let bits = bits.parse().map_err(|_| malformed(" - invalid prefix length"))?;
+        let bits = bits.parse().map_err(|_| malformed(text, " - invalid prefix length"))?;
         if bits > 128 {
-            return Err(malformed(" - prefix length must be between 0 and 128"));
+            return Err(malformed(text, " - prefix length must be between 0 and 128"));
         }
-        let address: Ipv6Addr = address.parse().map_err(|_| malformed(" - not an IPv6 address"))?;
+        let address: Ipv6Addr =
+            address.parse().map_err(|_| malformed(text, " - not an IPv6 address"))?;
         Ok(Self { address: address.into(), bits })
+    }
+
+    /// Parses the IPv4 range `text`, which consists of `address` and the prefix length `bits`.
+    fn parse_v4(text: &str, address: &str, bits: &str) -> Result<Self, String> {
+        // First check the form: four numbers of up to three digits, and a prefix of up to two.
+        let octets: Vec<u32> =
+            address.split('.').map(decimal::<3>).collect::<Option<_>>().unwrap_or_default();
+        let (Ok(octets), Some(bits)) = (<[u32; 4]>::try_from(octets), decimal::<2>(bits)) else {
+            return Err(malformed(text, ""));
+        };
+
+        let octets = [
+            check_octet(octets[0])?,
+            check_octet(octets[1])?,
+            check_octet(octets[2])?,
+            check_octet(octets[3])?,
+        ];
+        if bits > 32 {
+            return Err(format!("Value [{bits}] not in range [0,32]"));
+        }
+        Ok(Self { address: Ipv4Addr::from(octets).into(), bits })
     }
 
     /// Whether `address` is in the range.
@@ -57,6 +62,10 @@ impl Range {
             _ => false,
         }
     }
+}
+
+fn malformed(text: &str, why: &str) -> String {
+    format!("Could not parse [{text}]{why}")
 }
 
 /// A number of at most `DIGITS` digits.

@@ -49,13 +49,10 @@ impl AclFilter {
 
     /// Whether `acl` meets all conditions.
     pub fn matches(&self, acl: &Acl) -> bool {
-        let same = |wanted: &Option<String>, found: &str| {
-            wanted.as_deref().is_none_or(|wanted| wanted == found)
-        };
         (self.resource_type == ResourceType::Any || self.resource_type.code() == acl.resource_type)
             && self.matches_pattern(acl)
-            && same(&self.principal, &acl.principal)
-            && same(&self.host, &acl.host)
+            && self.principal.as_ref().is_none_or(|principal| *principal == acl.principal)
+            && self.host.as_ref().is_none_or(|host| *host == acl.host)
             && (self.operation == Operation::Any || self.operation.code() == acl.operation)
             && (self.permission_type == PermissionType::Any
                 || self.permission_type.code() == acl.permission_type)

@@ -58,12 +58,12 @@ impl Granted {
     pub(crate) fn add(&self, action: Action<'_>, acl: &Acl) {
         let Some(indexes) = slot_indexes(action) else { return };
         let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| Slot::new()).collect());
-        if let Some(free) = indexes.map(|index| &slots[index]).find(|slot| slot.get().is_none()) {
-            let kind = (action.operation, action.resource_type);
-            free.get_or_init(|| {
-                Box::new(Entry { kind, name: action.name.into(), acl: acl.clone() })
-            });
-        }
+        let free = indexes.map(|index| &slots[index]).find(|slot| slot.get().is_none());
+        let Some(free) = free else { return };
+
+        // If another thread has filled the slot meanwhile, this action simply stays uncached.
+        let kind = (action.operation, action.resource_type);
+        free.get_or_init(|| Box::new(Entry { kind, name: action.name.into(), acl: acl.clone() }));
     }
 }
 

@@ -1,5 +1,8 @@
 //! The further principals of a login: its groups, and the roles that the ACLs give it. Pure.
 //!
+//! These are groups of users, as from a directory server or a token, and not consumer groups. An
+//! ACL for `Group:NAME` or `Role:NAME` applies to each member.
+//!
 //! * Only ACLs on the literal topic `/roles/NAME` give or withhold a role: no wildcard, no prefix, no default.
 //! * If the groups are not all known, only certain permissions are granted, and every denial that
 //!   might apply is applied.
@@ -65,8 +68,12 @@ impl Membership {
     /// Works out the roles of `who` at the address `host`.
     pub(crate) fn new(acls: &AclsImage, who: &Principal, host: &str) -> Self {
         let groups = who.groups().clone();
+        // The ACLs on `/roles/NAME`: one that allows gives the role, and one that denies withholds
+        // it.
         let bindings = acls.bindings();
 
+        // First the ACLs that certainly apply: those of the user, of `User:*`, and of its known
+        // groups.
         let known_groups = groups.principals().iter().map(String::as_str);
         let known_principals = [who.as_str(), WILDCARD_PRINCIPAL].into_iter().chain(known_groups);
         let mut roles = BTreeMap::new();
@@ -87,12 +94,18 @@ impl Membership {
             let possible = bindings.of_kind(GROUP).filter(|acl| groups.may_include(&acl.principal));
             for acl in possible.filter(|acl| matches_host(acl, host)) {
                 let role = role_principal(acl);
-                if !is_denial(acl) || roles.remove(&role).is_some() {
+                if is_denial(acl) {
+                    let was_certain = roles.remove(&role).is_some();
+                    if was_certain {
+                        possible_roles.insert(role);
+                    }
+                } else {
                     possible_roles.insert(role);
                 }
             }
         }
 
+        // A certain denial wins over everything.
         roles.retain(|role, _| !withheld.contains(role));
         possible_roles.retain(|role| !withheld.contains(role));
         Self {
@@ -165,16 +178,20 @@ impl Membership {
         if !rules.has_groups() {
             return None;
         }
+
+        // The cache has, for each resource pattern, the few principals whose ACLs decide there. The
+        // memory address of the pattern's first ACL is its key. When the cache is full, it starts
+        // over.
         let pattern = std::ptr::from_ref(rules.first()?).addr();
         let mut deciding = self.deciding.lock();
         if deciding.len() >= PATTERNS_MAX && !deciding.contains_key(&pattern) {
             deciding.clear();
         }
 
+        let principals = deciding.entry(pattern).or_insert_with(|| self.deciding_principals(rules));
+
         let mut grant = None;
-        for principal in
-            deciding.entry(pattern).or_insert_with(|| self.deciding_principals(rules)).iter()
-        {
+        for principal in principals.iter() {
             for acl in rules.about(principal) {
                 if !is_wanted(acl) || !matches_host(acl, &self.host) {
                     continue;

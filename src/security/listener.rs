@@ -43,6 +43,9 @@ pub(super) fn mechanism_setting(
     }
 }
 
+/// Kafka's default of `sasl.server.max.receive.size`.
+const FRAME_BYTES_DEFAULT: usize = 524_288;
+
 /// The delay before a failed login is refused, unless `connection.failed.authentication.delay.ms` sets another.
 pub const FAILURE_DELAY_DEFAULT: Duration = Duration::from_millis(100);
 
@@ -149,8 +152,8 @@ impl ListenerSecurity {
         if logins.server.has_directory() { self.directory.as_deref() } else { None }
     }
 
-    /// Adds the directory's groups to a user who has logged in. `is_listed` says that the directory
-    /// has checked the user's password.
+    /// Adds the groups from the LDAP directory to a user who has logged in. `is_listed` says that
+    /// the directory has checked the user's password. Without a directory the user stays as it is.
     pub async fn member(
         &self,
         principal: Principal,
@@ -158,10 +161,14 @@ impl ListenerSecurity {
     ) -> Result<Member, sasl::Failure> {
         let Some(directory) = &self.directory else { return Ok(Member { principal, lease: None }) };
 
-        // The directory must not vouch for an account of the JAAS entry. Such a name gets this far
-        // if the client spells it in another case.
-        let is_account = |logins: &Logins| logins.server.has_account(principal.name());
-        if is_listed && self.logins.as_ref().is_some_and(is_account) {
+        // The directory must not vouch for an account that the listener's JAAS entry defines. Such
+        // a name gets this far if the client spells it in another case.
+        if is_listed
+            && self
+                .logins
+                .as_ref()
+                .is_some_and(|logins| logins.server.has_account(principal.name()))
+        {
             return Err(sasl::Failure {
                 is_temporary: false,
                 told: "Authentication failed: Invalid username or password".to_owned(),
@@ -169,6 +176,7 @@ impl ListenerSecurity {
             });
         }
 
+        // Super users need no groups, so that they can log in while the directory is down.
         let needs_groups = directory.has_groups()
             && principal != Principal::anonymous()
             && !self.super_users.iter().any(|user| user == principal.as_str());
@@ -205,6 +213,8 @@ impl ListenerSecurity {
 
         let setting =
             |mechanism: Mechanism, key: &str| mechanism_setting(config, listener, mechanism, key);
+
+        // A missing or unreadable `connections.max.reauth.ms` means 0: sessions never expire.
         let reauth_max_ms = |mechanism: &Mechanism| {
             let text = setting(*mechanism, "connections.max.reauth.ms").unwrap_or_default();
             (mechanism.name(), text.trim().parse().unwrap_or(0))
@@ -213,7 +223,9 @@ impl ListenerSecurity {
         let delay_ms = u64::try_from(config.connection_failed_authentication_delay_ms());
         Ok(Logins {
             server: sasl::Server::load(&mechanisms, &setting)?,
-            frame_bytes_max: receive_bytes.and_then(|text| text.parse().ok()).unwrap_or(524_288),
+            frame_bytes_max: receive_bytes
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(FRAME_BYTES_DEFAULT),
             failure_delay: delay_ms.map_or(FAILURE_DELAY_DEFAULT, Duration::from_millis),
             reauth_max_ms: mechanisms.iter().map(reauth_max_ms).collect_map(),
         })

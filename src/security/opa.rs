@@ -102,7 +102,8 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The body of the request to Open Policy Agent.
+/// The JSON body that asks Open Policy Agent, an external service that decides in place of ACLs,
+/// whether `sender` may do what `question` describes.
 pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
     let mut principal =
         json!({"principalType": sender.principal.kind(), "name": sender.principal.name()});
@@ -112,9 +113,12 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
         principal["groupsComplete"] = Value::from(!groups.is_partial());
     }
 
-    // A tag has a resource type of its own, so that a rule for all topics does not reveal masked fields.
+    // Reading the topic `/tags/TAG/TOPIC` means seeing the masked fields with that tag. The policy
+    // gets that as a resource type of its own, so that a rule for all topics does not reveal masked
+    // fields.
     let tag = question.masked_tag();
     let (software, version) = sender.software.unwrap_or(("unknown", "unknown"));
+    // A question about any resource of a kind is sent as the empty prefix.
     let action = json!({
         "resourcePattern": {
             "resourceType": if tag.is_some() { "TAG" } else { question.resource_type.name() },
