@@ -85,6 +85,14 @@ fn percent(share: f64) -> f64 {
     (share * 100.0).floor()
 }
 
+fn whole_seconds(ms: Millis) -> f64 {
+    (ms / 1_000) as f64
+}
+
+fn kafka_gauge(kind: &str, name: &str, help: &'static str, value: f64) -> Family {
+    Family::gauge(&format!("kafka_log_{kind}_{name}"), help, value)
+}
+
 impl State {
     /// The gauges of Kafka's `LogCleaner` and `LogCleanerManager`.
     fn gauges(&self, now: Millis) -> Vec<Family> {
@@ -93,7 +101,6 @@ impl State {
             bytes => percent(self.last.written_bytes as f64 / bytes as f64),
         };
         let since_scan_ms = self.last_scan.map_or(0, |last| now.saturating_sub(last)) as f64;
-        let secs = |ms: Millis| (ms / 1_000) as f64;
         let dirty = percent(self.max_dirty_ratio);
         let fill = percent(self.last.map_utilization);
 
@@ -106,7 +113,7 @@ impl State {
             (
                 "max_clean_time_secs",
                 "How long the last compaction took, in seconds.",
-                secs(self.last.took_ms),
+                whole_seconds(self.last.took_ms),
             ),
             (
                 "max_buffer_utilization_percent",
@@ -116,7 +123,7 @@ impl State {
             (
                 "max_compaction_delay_secs",
                 "The longest delay of an overdue compaction, in seconds.",
-                secs(self.max_delay_ms),
+                whole_seconds(self.max_delay_ms),
             ),
             (
                 "deadthreadcount",
@@ -125,11 +132,9 @@ impl State {
             ),
             ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
         ];
-        let gauge = |prefix: &str, name, help, value| {
-            Family::gauge(&format!("kafka_log_{prefix}_{name}"), help, value)
-        };
-        let mut families: Vec<_> =
-            cleaner_rows.map(|(name, help, value)| gauge("logcleaner", name, help, value)).into();
+        let mut families: Vec<_> = cleaner_rows
+            .map(|(name, help, value)| kafka_gauge("logcleaner", name, help, value))
+            .into();
 
         let manager_rows = [
             ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
@@ -140,28 +145,31 @@ impl State {
             ),
         ];
         families.extend(
-            manager_rows.map(|(name, help, value)| gauge("logcleanermanager", name, help, value)),
+            manager_rows
+                .map(|(name, help, value)| kafka_gauge("logcleanermanager", name, help, value)),
         );
         families
     }
 
     fn uncleanable_gauges(&self) -> [Family; 2] {
-        let by_dir = |name: &str, help, value: fn(&(String, u64, u64)) -> u64| {
-            let sample =
-                |dir: &(String, u64, u64)| Sample::of("logDirectory", &dir.0, value(dir) as f64);
-            let name = format!("kafka_log_logcleanermanager_{name}");
-            Family::gauges(&name, help, self.uncleanable.iter().map(sample))
-        };
+        let counts = self
+            .uncleanable
+            .iter()
+            .map(|(dir, count, _)| Sample::of("logDirectory", dir, *count as f64));
+        let bytes = self
+            .uncleanable
+            .iter()
+            .map(|(dir, _, bytes)| Sample::of("logDirectory", dir, *bytes as f64));
         [
-            by_dir(
-                "uncleanable_partitions_count",
+            Family::gauges(
+                "kafka_log_logcleanermanager_uncleanable_partitions_count",
                 "Partitions whose compaction failed, and is tried again.",
-                |dir| dir.1,
+                counts,
             ),
-            by_dir(
-                "uncleanable_bytes",
+            Family::gauges(
+                "kafka_log_logcleanermanager_uncleanable_bytes",
                 "Bytes to compact in partitions whose compaction failed.",
-                |dir| dir.2,
+                bytes,
             ),
         ]
     }

@@ -255,6 +255,7 @@ impl Metrics {
             "Partition reads by fetches. An idle partition of a fetch session counts once every five seconds.",
             self.fetched_partitions.load(Ordering::Relaxed) as f64,
         ));
+
         families.extend(self.requests.families(now));
         families.push(self.held.family(now));
         families.extend(self.authentication.families());
@@ -279,7 +280,9 @@ impl Metrics {
         self.read(now, Exposition::like_reporter).await
     }
 
-    /// Reads all series, without their alias names, and passes them to `finish` on a thread that may block.
+    /// Reads all series, without their alias names, and returns what `finish` makes of them.
+    /// `finish` runs on a thread that may block. If that thread panics, the result is
+    /// `T::default()`.
     pub async fn read<T: Default + Send + 'static>(
         self: &Arc<Self>,
         now: Millis,
@@ -287,6 +290,9 @@ impl Metrics {
     ) -> T {
         let collectors = self.collectors.read().clone();
         let askers = self.askers.read().clone();
+
+        // First await the data that only actors have. Each answer is a closure that makes series of
+        // it.
         let mut answers = Vec::with_capacity(askers.len());
         for ask in askers {
             answers.push(ask().await);

@@ -31,7 +31,6 @@ impl LogMetrics {
 
     /// The series of the syncs and deletions of logs.
     pub(super) fn families(&self) -> Vec<Family> {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
         vec![
             Family::counter(
                 "kafka_log_logflushstats_logflushrateandtimems_count",
@@ -55,4 +54,8 @@ impl LogMetrics {
             ),
         ]
     }
+}
+
+fn read(counter: &AtomicU64) -> f64 {
+    counter.load(Ordering::Relaxed) as f64
 }

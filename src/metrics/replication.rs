@@ -106,14 +106,11 @@ impl ReplicationMetrics {
 
     /// The broker's totals. `fetcher_bytes` is what the present fetchers have received.
     fn counters(&self, fetcher_bytes: u64) -> [Family; 5] {
-        let counter = |name: &str, help, value| {
-            Family::counter(&format!("kafka_server_{name}_total"), help, value as f64)
-        };
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             counter(
                 "brokertopicmetrics_replicationbytesin",
                 "Bytes of records from the leaders of followed partitions.",
+                // `bytes_in` has only the bytes of fetchers that are gone.
                 fetcher_bytes + read(&self.bytes_in),
             ),
             counter(
@@ -143,54 +140,47 @@ impl ReplicationMetrics {
     /// totals.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let fetchers = self.fetchers.read();
-        let counts = || fetchers.values();
-        let lag_max = counts()
+        let lag_max = fetchers
+            .values()
             .filter_map(|fetcher| fetcher.lags.lock().iter().map(|lag| lag.records).max())
             .max();
-        let rate_min = counts().map(|fetcher| fetcher.requests.rate(now)).min_by(f64::total_cmp);
-        let dead = counts().filter(|fetcher| !fetcher.is_up.load(Ordering::Relaxed)).count();
-        let failed: usize = counts().map(|fetcher| fetcher.failed.load(Ordering::Relaxed)).sum();
-        let bytes_in: u64 = counts().map(|fetcher| fetcher.bytes.count()).sum();
+        let rate_min =
+            fetchers.values().map(|fetcher| fetcher.requests.rate(now)).min_by(f64::total_cmp);
 
-        let manager = |name: &str, help, value| {
-            // Dashboards use both spellings of the label.
-            let labels = ["clientId", "clientid"].map(|name| (name, "Replica".to_owned())).into();
-            let name = format!("kafka_server_replicafetchermanager_{name}");
-            Family { name, help, is_counter: false, samples: vec![Sample { labels, value }] }
-        };
-        let by_fetcher = |name: &str, help, count: fn(&FetcherCounts) -> u64| {
-            let samples = fetchers.iter().map(|(&(leader, number), fetcher)| {
-                Sample::of("clientId", client_id(leader, number), count(fetcher) as f64)
-            });
-            Family::counters(&format!("kafka_server_fetcherstats_{name}_total"), help, samples)
-        };
+        let dead =
+            fetchers.values().filter(|fetcher| !fetcher.is_up.load(Ordering::Relaxed)).count();
+        let failed: usize =
+            fetchers.values().map(|fetcher| fetcher.failed.load(Ordering::Relaxed)).sum();
+        let bytes_in: u64 = fetchers.values().map(|fetcher| fetcher.bytes.count()).sum();
 
         let mut families = vec![
-            manager(
+            manager_gauge(
                 "maxlag",
                 "Largest lag of a follower replica on this broker, in committed records.",
                 lag_max.unwrap_or(0) as f64,
             ),
-            manager(
+            manager_gauge(
                 "minfetchrate",
                 "Requests per second of the slowest fetcher.",
                 rate_min.unwrap_or(0.0),
             ),
-            manager("deadthreadcount", "Fetchers whose actor is down.", dead as f64),
-            manager(
+            manager_gauge("deadthreadcount", "Fetchers whose actor is down.", dead as f64),
+            manager_gauge(
                 "failedpartitionscount",
                 "Follower replicas on this broker that get no records because of errors.",
                 failed as f64,
             ),
-            by_fetcher("requests", "Fetches that a leader has answered.", |fetcher| {
+            per_fetcher(&fetchers, "requests", "Fetches that a leader has answered.", |fetcher| {
                 fetcher.requests.count()
             }),
-            by_fetcher("bytes", "Bytes of records from a leader.", |fetcher| fetcher.bytes.count()),
+            per_fetcher(&fetchers, "bytes", "Bytes of records from a leader.", |fetcher| {
+                fetcher.bytes.count()
+            }),
+            // A leader may stream its responses to a follower, without waiting for each fetch.
             Family::counter(
                 "vltava_replica_streamed_fetches_total",
                 "Fetches of this follower that were part of a stream.",
-                counts().map(|fetcher| fetcher.streamed.load(Ordering::Relaxed)).sum::<u64>()
-                    as f64,
+                fetchers.values().map(|fetcher| read(&fetcher.streamed)).sum::<u64>() as f64,
             ),
         ];
         families.extend(self.counters(bytes_in));
@@ -215,6 +205,35 @@ impl ReplicationMetrics {
         }
         table
     }
+}
+
+fn read(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
+}
+
+fn counter(name: &str, help: &'static str, value: u64) -> Family {
+    Family::counter(&format!("kafka_server_{name}_total"), help, value as f64)
+}
+
+/// A gauge of Kafka's `ReplicaFetcherManager`.
+fn manager_gauge(name: &str, help: &'static str, value: f64) -> Family {
+    // Dashboards use both spellings of the label.
+    let labels = ["clientId", "clientid"].map(|name| (name, "Replica".to_owned())).into();
+    let name = format!("kafka_server_replicafetchermanager_{name}");
+    Family { name, help, is_counter: false, samples: vec![Sample { labels, value }] }
+}
+
+/// A counter of Kafka's `FetcherStats`, with the `count` of each fetcher.
+fn per_fetcher(
+    fetchers: &BTreeMap<(NodeId, usize), Arc<FetcherCounts>>,
+    name: &str,
+    help: &'static str,
+    count: fn(&FetcherCounts) -> u64,
+) -> Family {
+    let samples = fetchers.iter().map(|(&(leader, number), fetcher)| {
+        Sample::of("clientId", client_id(leader, number), count(fetcher) as f64)
+    });
+    Family::counters(&format!("kafka_server_fetcherstats_{name}_total"), help, samples)
 }
 
 /// Kafka's name of a fetcher.

@@ -75,33 +75,42 @@ impl ApiSeries<'_> {
     }
 }
 
-fn family(name: &str, help: &'static str, is_counter: bool, samples: Vec<Sample>) -> Family {
-    Family { name: format!("kafka_network_requestmetrics_{name}"), help, is_counter, samples }
+fn counters(name: &str, help: &'static str, samples: Vec<Sample>) -> Family {
+    Family { is_counter: true, ..gauges(name, help, samples) }
+}
+
+fn gauges(name: &str, help: &'static str, samples: Vec<Sample>) -> Family {
+    Family {
+        name: format!("kafka_network_requestmetrics_{name}"),
+        help,
+        is_counter: false,
+        samples,
+    }
 }
 
 impl RequestMetrics {
     fn shown(&self) -> Vec<ApiSeries<'_>> {
         let mut shown: Vec<_> =
             self.used().map(|api| ApiSeries { name: api.name, parts: vec![api] }).collect();
-        let is_fetch = |api: &&ApiCounts| matches!(api.name, "FetchConsumer" | "FetchFollower");
-        shown.push(ApiSeries { name: "Fetch", parts: self.used().filter(is_fetch).collect() });
+        let fetches =
+            self.used().filter(|api| matches!(api.name, "FetchConsumer" | "FetchFollower"));
+        shown.push(ApiSeries { name: "Fetch", parts: fetches.collect() });
         shown
     }
 
-    /// All series of requests: their counts, their errors, and the durations of each stage.
+    /// All series of requests, by API: their counts, their errors, and the durations of each stage
+    /// of a request, such as its time in the queue.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let shown = self.shown();
         let mut families = vec![
-            family(
+            counters(
                 "requests_total",
                 "Requests.",
-                true,
                 shown.iter().flat_map(ApiSeries::versions).collect(),
             ),
-            family(
+            counters(
                 "errors_total",
                 "Errors in responses. A response without errors counts once as NONE.",
-                true,
                 shown.iter().flat_map(ApiSeries::errors).collect(),
             ),
             Family::gauge(
@@ -111,6 +120,7 @@ impl RequestMetrics {
             ),
         ];
 
+        // Each stage has a count and a sum since the start, and quantiles of the last minutes.
         let mut durations = Durations::new();
         for (name, stage, help) in STAGES {
             let mut numbers = Vec::new();
@@ -121,13 +131,13 @@ impl RequestMetrics {
                 sums.push(api.sample(sum_ms));
                 durations.insert((name, api.name), counts);
             }
-            families.push(family(&format!("{name}_count"), "Requests answered.", true, numbers));
-            families.push(family(&format!("{name}_sum"), help, true, sums));
+            families.push(counters(&format!("{name}_count"), "Requests answered.", numbers));
+            families.push(counters(&format!("{name}_sum"), help, sums));
         }
 
         let mut quantiles = self.quantiles(durations, now);
         for (name, _, help) in STAGES {
-            families.push(family(name, help, false, quantiles.remove(name).unwrap_or_default()));
+            families.push(gauges(name, help, quantiles.remove(name).unwrap_or_default()));
         }
         families
     }

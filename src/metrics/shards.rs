@@ -1,4 +1,5 @@
 //! The shards of a coordinator: their states, the duration of their loads, the requests that wait for them.
+//! A shard serves one partition of the coordinator's topic, such as `__consumer_offsets`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -106,14 +107,18 @@ impl ShardMetrics {
     }
 
     fn last_pruned(&self, name: String) -> Option<Family> {
-        let sample = |(partition, offset): (&TopicPartition, &Offset)| Sample {
-            labels: vec![
-                ("topic", partition.topic.to_string()),
-                ("partition", partition.partition.to_string()),
-            ],
-            value: *offset as f64,
-        };
-        let samples: Vec<_> = self.pruned.lock().iter().map(sample).collect();
+        let samples: Vec<_> = self
+            .pruned
+            .lock()
+            .iter()
+            .map(|(partition, offset)| Sample {
+                labels: vec![
+                    ("topic", partition.topic.to_string()),
+                    ("partition", partition.partition.to_string()),
+                ],
+                value: *offset as f64,
+            })
+            .collect();
         let help = "The first offset of the coordinator's partitions after the last deletion of redundant records.";
         (!samples.is_empty()).then_some(Family { name, help, is_counter: false, samples })
     }
@@ -132,15 +137,16 @@ impl ShardMetrics {
     pub fn families(&self, group: &str, now: Millis) -> Vec<Family> {
         let name = |what: &str| format!("kafka_server_{group}_{what}");
         let (average, max) = self.recent_load_times(now);
-        let in_state = |(state, count): (&str, &AtomicUsize)| {
-            Sample::of("state", state, count.load(Ordering::Relaxed) as f64)
-        };
+        let by_state = STATES
+            .into_iter()
+            .zip(&self.by_state)
+            .map(|(state, count)| Sample::of("state", state, count.load(Ordering::Relaxed) as f64));
 
         let mut families = vec![
             Family::gauges(
                 &name("num_partitions"),
                 "Partitions of the coordinator's topic that are in use here.",
-                STATES.into_iter().zip(&self.by_state).map(in_state),
+                by_state,
             ),
             Family::gauge(
                 &name("partition_load_time_max"),

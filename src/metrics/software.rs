@@ -22,8 +22,6 @@ impl SoftwareMetrics {
     /// Counts a connection until the returned `Arc` is dropped; none if too many distinct clients are tracked.
     pub fn count(&self, listener: &Arc<str>, name: &str, version: &str) -> Option<Arc<()>> {
         let mut kinds = self.0.lock();
-        // Old clients do not report their software.
-        let or_unknown = |text: &str| if text.is_empty() { "unknown" } else { text }.to_owned();
         let kind = (listener.clone(), or_unknown(name), or_unknown(version));
         if !kinds.contains_key(&kind) && kinds.len() >= KINDS_MAX {
             kinds.retain(|_, token| Arc::strong_count(token) > 1);
@@ -34,10 +32,12 @@ impl SoftwareMetrics {
         Some(kinds.entry(kind).or_default().clone())
     }
 
+    /// The number of connections of each kind of software. The map holds one reference of each
+    /// entry itself.
     pub(super) fn families(&self) -> Vec<Family> {
         let mut kinds = self.0.lock();
         kinds.retain(|_, token| Arc::strong_count(token) > 1);
-        let sample = |((listener, name, version), token): (&Kind, &Arc<()>)| Sample {
+        let samples = kinds.iter().map(|((listener, name, version), token)| Sample {
             labels: vec![
                 ("clientSoftwareName", name.clone()),
                 ("clientSoftwareVersion", version.clone()),
@@ -45,11 +45,16 @@ impl SoftwareMetrics {
                 ("networkProcessor", "0".to_owned()),
             ],
             value: (Arc::strong_count(token) - 1) as f64,
-        };
+        });
         let name = "kafka_server_socket_server_metrics_connections";
         let help = "Connections by the software of their clients.";
-        vec![Family::gauges(name, help, kinds.iter().map(sample))]
+        vec![Family::gauges(name, help, samples)]
     }
+}
+
+/// Old clients do not report their software.
+fn or_unknown(text: &str) -> String {
+    if text.is_empty() { "unknown" } else { text }.to_owned()
 }
 
 #[cfg(test)]

@@ -140,7 +140,8 @@ fn metric(sample: Sample) -> Metric {
     metric
 }
 
-/// Writes a column's values from a row on. Returns the row to resume at if the output chunk fills up first.
+/// Appends one line to `text` for each value in a table's column, from the row `from` on. Returns
+/// the row to resume at if the piece fills up first, and `None` when the column is complete.
 fn write_column(
     text: &mut String,
     table: &Table,

@@ -175,9 +175,10 @@ impl TopicMetrics {
         })
     }
 
-    /// The series, each as a total and by topic.
+    /// The series of Kafka's `BrokerTopicMetrics`, each as a total without labels and by topic.
     pub(super) fn page(&self) -> Page {
         let by_topic = self.by_topic.read();
+        // The totals include deleted topics, so that these counters never fall.
         let mut sums = self.deleted.values();
         let rows: Vec<_> =
             by_topic.iter().map(|(topic, counts)| (topic, counts.values())).collect();
@@ -187,7 +188,6 @@ impl TopicMetrics {
             }
         }
 
-        let cells = |values: [u64; 9]| values.map(|value| Some(value as f64));
         let mut table = Table::of_counters(COLUMNS);
         table.add(&[], cells(sums));
         for (topic, values) in rows {
@@ -203,6 +203,11 @@ impl TopicMetrics {
         families.extend(self.faults());
         Page { families, tables: vec![table] }
     }
+}
+
+/// A row of the table.
+fn cells(values: [u64; 9]) -> [Option<f64>; 9] {
+    values.map(|value| Some(value as f64))
 }
 
 #[cfg(test)]

@@ -56,13 +56,9 @@ impl TransactionMetrics {
 
     /// Updates the gauges when a marker sender's waiting counts change from `before` to `now`.
     pub fn wait_for(&self, before: Waiting, now: Waiting) {
-        let change = |count: &AtomicUsize, before: usize, now: usize| {
-            count.fetch_add(now, Ordering::Relaxed);
-            count.fetch_sub(before, Ordering::Relaxed);
-        };
-        change(&self.under_way, before.under_way, now.under_way);
-        change(&self.retried, before.retried, now.retried);
-        change(&self.without_leader, before.without_leader, now.without_leader);
+        replace_share(&self.under_way, before.under_way, now.under_way);
+        replace_share(&self.retried, before.retried, now.retried);
+        replace_share(&self.without_leader, before.without_leader, now.without_leader);
     }
 
     /// The quantiles since the older of two earlier scrapes. Also advances the stored scrapes.
@@ -84,47 +80,42 @@ impl TransactionMetrics {
             .collect()
     }
 
-    /// The series of verifications and of end markers, under Kafka's names where it has them.
+    /// The series of verifications and of end markers, under Kafka's names where it has them. In a
+    /// verification, a partition's leader has the coordinator confirm that it belongs to a
+    /// transaction.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let counts = self.verifications.counts();
-        let verification = |name: &str| format!("kafka_server_addpartitionstotxnmanager_{name}");
-        let channel = |name: &str| {
-            format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{name}")
-        };
-        let waiting_gauge = |name: String, help, count: &AtomicUsize| {
-            Family::gauge(&name, help, count.load(Ordering::Relaxed) as f64)
-        };
         let duration_help =
             "How long coordinators took to confirm a transaction's partition, in ms.";
 
         vec![
             Family::counter(
-                &verification("verificationfailurerate_count"),
+                &verification_name("verificationfailurerate_count"),
                 "Verifications of a transaction's partition that the coordinator rejected.",
                 self.failures.load(Ordering::Relaxed) as f64,
             ),
             Family::counter(
-                &verification("verificationtimems_count"),
+                &verification_name("verificationtimems_count"),
                 "Verifications of a transaction's partition with its coordinator.",
                 histogram::count(&counts) as f64,
             ),
             Family::counter(
-                &verification("verificationtimems_sum"),
+                &verification_name("verificationtimems_sum"),
                 duration_help,
                 self.verifications.sum_ms(),
             ),
             Family::gauges(
-                &verification("verificationtimems"),
+                &verification_name("verificationtimems"),
                 duration_help,
                 self.quantiles(&counts, now),
             ),
             waiting_gauge(
-                channel("unknowndestinationqueuesize"),
+                marker_channel_name("unknowndestinationqueuesize"),
                 "Ended transactions with a partition that has no leader.",
                 &self.without_leader,
             ),
             waiting_gauge(
-                channel("logappendretryqueuesize"),
+                marker_channel_name("logappendretryqueuesize"),
                 "Ended transactions with a marker that is sent again.",
                 &self.retried,
             ),
@@ -140,6 +131,24 @@ impl TransactionMetrics {
             ),
         ]
     }
+}
+
+/// Replaces one sender's share of `count`. It adds first, so that the count never falls below 0.
+fn replace_share(count: &AtomicUsize, before: usize, now: usize) {
+    count.fetch_add(now, Ordering::Relaxed);
+    count.fetch_sub(before, Ordering::Relaxed);
+}
+
+fn verification_name(name: &str) -> String {
+    format!("kafka_server_addpartitionstotxnmanager_{name}")
+}
+
+fn marker_channel_name(name: &str) -> String {
+    format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{name}")
+}
+
+fn waiting_gauge(name: String, help: &'static str, count: &AtomicUsize) -> Family {
+    Family::gauge(&name, help, count.load(Ordering::Relaxed) as f64)
 }
 
 #[cfg(test)]
