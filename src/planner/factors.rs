@@ -1,4 +1,4 @@
-//! Gives partitions more replicas.
+//! Plans the new replicas that raise the replication factor of partitions.
 
 use crate::layout::{Assignment, Layout};
 use vltava_protocol::types::NodeId;
@@ -10,7 +10,8 @@ struct Candidate {
     free_bytes: u64,
 }
 
-/// Returns the new replicas of each partition that has fewer than `factor` gives for its topic.
+/// Returns the new list of replicas of each partition that has too few. `factor` gives the wanted
+/// replication factor for a topic's name, or `None` to leave the topic alone.
 ///
 /// Each added replica goes to one of `brokers`: in the rack with the fewest replicas of the
 /// partition, the broker with the fewest replicas, among those with room for twice the partition.
@@ -25,6 +26,7 @@ pub fn raised(
         .map(|id| Candidate {
             id,
             replica_count: layout.hosted(id).count(),
+            // A broker that has not reported its free space counts as having room.
             free_bytes: layout.room.get(&id).copied().unwrap_or(u64::MAX),
         })
         .collect();

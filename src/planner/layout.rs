@@ -121,11 +121,13 @@ impl Layout {
     /// A layout for tests: a broker in each of `racks`, with the ids from 1 on, and a partition of
     /// 1 GB for each list of `replicas`, all in sync.
     pub fn of(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
-        let broker = |(id, rack): (NodeId, &&str)| {
-            let rack = (!rack.is_empty()).then(|| (*rack).to_owned());
-            (id, Broker { host: format!("node{id}"), rack, serves: true })
-        };
-        let partition = |(number, replicas): (i32, &&[NodeId])| {
+        let mut layout = Self::default();
+        for (id, rack) in (1..).zip(racks) {
+            let rack = if rack.is_empty() { None } else { Some((*rack).to_owned()) };
+            layout.brokers.insert(id, Broker { host: format!("node{id}"), rack, serves: true });
+        }
+
+        for (number, replicas) in (0..).zip(replicas) {
             let partition = Partition {
                 replicas: replicas.to_vec(),
                 in_sync: replicas.to_vec(),
@@ -134,15 +136,8 @@ impl Layout {
                 bytes: 1_000_000_000,
                 ..Partition::default()
             };
-            (TopicPartition::new("t", number), partition)
-        };
-
-        Self {
-            cordoned: BTreeSet::new(),
-            room: BTreeMap::new(),
-            brokers: (1..).zip(racks).map(broker).collect(),
-            partitions: (0..).zip(replicas).map(partition).collect(),
-            voters: BTreeMap::new(),
+            layout.partitions.insert(TopicPartition::new("t", number), partition);
         }
+        layout
     }
 }

@@ -24,6 +24,7 @@ pub(super) fn spread(
     reorderable: &BTreeSet<usize>,
     eligible: &BTreeSet<NodeId>,
 ) {
+    // Count the preferred leaderships of each eligible broker.
     let mut graph =
         Graph { led: eligible.iter().map(|id| (*id, 0)).collect(), edges: BTreeMap::new() };
     for partition in partitions.iter() {
@@ -52,6 +53,8 @@ pub(super) fn spread(
         graph.connect(index, replicas);
     }
 
+    // Each path moves one leadership from a busy broker to an idle one, like an augmenting path in
+    // a flow network. The brokers in between gain one and lose one.
     while let Some(path) = graph.path() {
         for (from, to) in path {
             graph.transfer_leadership(partitions, from, to);

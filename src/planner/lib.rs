@@ -71,10 +71,11 @@ pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
     plan
 }
 
-/// The plan for a layout whose partitions all have leaders.
+/// Takes the steps in this file's header, for a layout whose partitions all have leaders.
 fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
-    // A cordoned broker takes no replicas: it is about to be stopped, or was emptied.
-    let open: BTreeSet<NodeId> = layout
+    // The brokers that may take replicas. A cordoned one may not, unless it is to be filled: it is
+    // about to be stopped, or was emptied.
+    let receivers: BTreeSet<NodeId> = layout
         .brokers
         .iter()
         .filter(|(id, broker)| {
@@ -85,14 +86,15 @@ fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
         .collect();
 
     let is_full_rebalance = goal.onto.is_empty() && goal.off.is_empty();
-    let mut placement = Placement::new(layout, open.clone());
+    let mut placement = Placement::new(layout, receivers.clone());
+    // Partitions are named by their index in the layout. `stuck` are those that cannot leave.
     let stuck = placement.empty_brokers(&goal.off, goal.ignores_racks);
     if is_full_rebalance {
         placement.spread_racks();
-        placement.balance_counts(&open);
+        placement.balance_counts(&receivers);
         // Swapping two replicas to balance bytes may free space for a move that was impossible before.
         while placement.balance_bytes() {
-            placement.balance_counts(&open);
+            placement.balance_counts(&receivers);
         }
     } else {
         placement.balance_counts(&goal.onto);
@@ -108,7 +110,7 @@ fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
             reorderable.insert(index);
         }
     }
-    leaders::spread(&mut partitions, &reorderable, &open);
+    leaders::spread(&mut partitions, &reorderable, &receivers);
 
     let stuck = stuck.iter().map(|index| partitions[*index].name.clone()).collect();
     let targets = partitions

@@ -1,4 +1,5 @@
-//! The replicas on their brokers, and the moves that even them out.
+//! The planned replicas on their brokers, and the moves that even them out. Partitions are named by
+//! their index in the layout. The *open* brokers are those that may take replicas.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,13 @@ struct Load {
     by_topic: BTreeMap<usize, usize>,
 }
 
+impl Load {
+    /// The number of this broker's replicas of the topic with this index.
+    fn replicas_of(&self, topic: usize) -> usize {
+        self.by_topic.get(&topic).copied().unwrap_or(0)
+    }
+}
+
 /// The planned placement of all replicas, with each broker's load. Partitions are named by their
 /// index in the order of the layout.
 #[derive(Debug)]
@@ -57,12 +65,14 @@ impl<'a> Placement<'a> {
     /// The placement of `layout`. Replicas may move to the brokers in `open`.
     pub fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
         let racks = Racks::new(layout);
-        // The partitions of a topic follow each other.
+        // Number the topics. The partitions of a topic follow each other.
         let mut topic = 0;
         let mut previous_topic = "";
         let mut placed = Vec::with_capacity(layout.partitions.len());
         for (name, partition) in &layout.partitions {
-            topic += usize::from(name.topic != previous_topic);
+            if name.topic != previous_topic {
+                topic += 1;
+            }
             previous_topic = &name.topic;
             let replicas = partition.replicas.clone();
             let bytes = partition.bytes;
@@ -159,8 +169,9 @@ impl<'a> Placement<'a> {
         self.can_take(index, to) && self.racks.keeps_limit(self.shift(index, from, to), limit)
     }
 
-    /// Empties the brokers `off`, the largest replicas first. Returns the partitions that no other
-    /// broker can take.
+    /// Moves all replicas away from the brokers `off`, the largest first. With `ignores_racks`, a
+    /// move may put more replicas of a partition into one rack. Returns the partitions that no
+    /// other broker can take.
     pub(super) fn empty_brokers(
         &mut self,
         off: &BTreeSet<NodeId>,
@@ -176,14 +187,14 @@ impl<'a> Placement<'a> {
 
         let mut stuck = BTreeSet::new();
         for (index, from) in leaving {
-            let fits = |to| {
+            let destination = self.destination(index, from, |to| {
                 if ignores_racks {
                     self.can_take(index, to)
                 } else {
                     self.may_replace(index, from, to)
                 }
-            };
-            match self.destination(index, from, fits) {
+            });
+            match destination {
                 Some(to) => self.replace(index, from, to),
                 None => {
                     stuck.insert(index);
@@ -256,6 +267,8 @@ impl<'a> Placement<'a> {
     /// Finds the next move that evens out the numbers of replicas, as partition, source and target.
     /// The source is the fullest broker possible. The target is the emptiest broker of `onto` that
     /// is below its `share`, and has at least two replicas fewer than the source.
+    ///
+    /// `closed` caches, for each source, the racks to which none of its replicas may move.
     fn find_levelling_move(
         &self,
         onto: &BTreeSet<NodeId>,
@@ -284,8 +297,11 @@ impl<'a> Placement<'a> {
                 }
                 // If the rack rules forbid every move to this broker, they do so for its whole
                 // rack.
-                let harms_spread = |index| !self.racks.keeps_spread(self.shift(index, from, to));
-                if self.indices(from).into_iter().all(harms_spread) {
+                let harms_spread = self
+                    .indices(from)
+                    .into_iter()
+                    .all(|index| !self.racks.keeps_spread(self.shift(index, from, to)));
+                if harms_spread {
                     closed.push(rack);
                 }
             }
@@ -308,13 +324,15 @@ impl<'a> Placement<'a> {
         let source = self.loads.get(&from)?;
         let target = self.loads.get(&to)?;
 
+        // The lowest key wins: the imbalance, the topic's surplus, the size, and the partition.
         let mut best: Option<(u64, Reverse<usize>, u64, usize)> = None;
         for &index in &source.held {
             let Placed { bytes, topic, .. } = self.partitions[index];
+            // How far both brokers would be from the average after the move.
             let imbalance =
                 (source.bytes - bytes).abs_diff(average) + (target.bytes + bytes).abs_diff(average);
-            let topic_count = |load: &Load| load.by_topic.get(&topic).copied().unwrap_or(0);
-            let topic_surplus = (topic_count(source) + 1).saturating_sub(topic_count(target));
+            let topic_surplus =
+                (source.replicas_of(topic) + 1).saturating_sub(target.replicas_of(topic));
             // Imbalances count as similar in steps of 5 % of the average.
             let key = (imbalance / (average / 20 + 1), Reverse(topic_surplus), bytes, index);
             // The rack check is the most expensive, so it runs only for a better candidate.
@@ -361,23 +379,32 @@ impl<'a> Placement<'a> {
         None
     }
 
-    /// A replica of the broker `heavy` and a smaller one of `light` whose exchange closes much of the gap.
+    /// Finds a replica of the broker `heavy` and a smaller one of `light` whose exchange closes
+    /// much of the `gap` between their bytes. Returns both partitions, the large one first.
     fn find_pair(&self, heavy: NodeId, light: NodeId, gap: u64) -> Option<(usize, usize)> {
-        let size = |index: &usize| self.partitions[*index].bytes;
-        let movable = |from: NodeId, to: NodeId| {
-            let held = self.loads.get(&from).map(|load| load.held.iter().copied());
-            held.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
-        };
-
-        let small = movable(light, heavy).min_by_key(|index| (size(index), *index))?;
+        let small = self.movable(light, heavy).min_by_key(|&index| (self.size(index), index))?;
         // A swap ideally shifts half of the brokers' byte gap; at 10 % or 90 % it is not worth the copying.
-        let is_worthwhile = |index: &usize| {
-            let moved = size(index).saturating_sub(size(&small));
-            moved > gap / 10 && moved < gap - gap / 10
-        };
-        let large = movable(heavy, light)
-            .filter(is_worthwhile)
-            .min_by_key(|index| (((size(index) - size(&small)) * 2).abs_diff(gap), *index))?;
+        let large = self
+            .movable(heavy, light)
+            .filter(|&index| {
+                let moved = self.size(index).saturating_sub(self.size(small));
+                moved > gap / 10 && moved < gap - gap / 10
+            })
+            .min_by_key(|&index| {
+                let moved = self.size(index) - self.size(small);
+                ((moved * 2).abs_diff(gap), index)
+            })?;
         Some((large, small))
+    }
+
+    /// The bytes of one replica of a partition.
+    fn size(&self, index: usize) -> u64 {
+        self.partitions[index].bytes
+    }
+
+    /// The partitions whose replica may move from the broker `from` to `to`.
+    fn movable(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = usize> {
+        let held = self.loads.get(&from).map(|load| load.held.iter().copied());
+        held.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
     }
 }

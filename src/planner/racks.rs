@@ -82,8 +82,8 @@ impl Racks {
 
     /// The most replicas that one rack may have after a replica had to leave: as many as the fullest has now.
     pub(crate) fn limit(&self, replicas: &[NodeId]) -> usize {
-        let in_rack = |id: &NodeId| self.count_in_rack(replicas, *id, *id) + 1;
-        let most = replicas.iter().map(in_rack).max().unwrap_or(0);
+        let most =
+            replicas.iter().map(|&id| self.count_in_rack(replicas, id, id) + 1).max().unwrap_or(0);
         // An unregistered broker's rack is unknown, so assume the best case: evenly spread replicas.
         let is_known = replicas.iter().all(|id| self.brokers.contains_key(id));
         if is_known { most } else { most.max(replicas.len().div_ceil(self.count.max(1))) }
@@ -93,6 +93,7 @@ impl Racks {
     /// `from`.
     fn is_even(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> bool {
         let mates_before = self.count_in_rack(replicas, from, from);
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         if vltava_runtime::faults::is_planted("healer-counts-racks") {
             return mates_before > 0 || self.count_in_rack(replicas, from, to) == 0;
         }
@@ -119,9 +120,12 @@ impl Racks {
     /// Whether no rack has more than `limit` replicas afterwards: the rule for a replica that is lost, or must leave.
     pub(super) fn keeps_limit(&self, shift: Shift<'_>, limit: usize) -> bool {
         let Shift { replicas, from, to, .. } = shift;
-        let is_within = || self.count_in_rack_at_worst(replicas, from, to) < limit;
-        self.is_empty()
-            || ((self.is_even(replicas, from, to) || is_within()) && self.is_even_in_sync(shift))
+        if self.is_empty() {
+            return true;
+        }
+        let is_within_limit = self.is_even(replicas, from, to)
+            || self.count_in_rack_at_worst(replicas, from, to) < limit;
+        is_within_limit && self.is_even_in_sync(shift)
     }
 
     /// Whether the rack rules allow a move in progress to complete.
