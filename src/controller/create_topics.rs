@@ -53,7 +53,8 @@ impl NewPartition {
     /// on its first replica. Only that replica is in sync.
     fn restore_from(&mut self, source: &Source) -> Result<(), ApiError> {
         if self.isr.first() != self.replicas.first() {
-            let text = "The broker with the kept records is fenced or stopping.";
+            let text = "The broker that has kept the deleted records is fenced or stopping. Try again \
+                 when it serves.";
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
         self.isr.truncate(1);
@@ -358,7 +359,8 @@ impl Machine {
             .filter(|&id| self.broker(id).is_some_and(|broker| !has_uncordoned_dir(broker)));
         if let Some(broker) = cordoned.min() {
             let text = format!(
-                "Broker {broker} takes no new replica: its log directories are all cordoned."
+                "Broker {broker} takes no new replica: its log directories are all \
+                     cordoned. Choose another broker, or change its cordoned.log.dirs."
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }

@@ -67,7 +67,9 @@ pub(super) fn decide_link(
     if after.is_of_platforms()
         && let Some(node) = support::LINKS.node_without(image, config)
     {
-        return Err(policy_violation(format!("These settings need a later release on {node}.")));
+        return Err(policy_violation(format!(
+            "These settings need a later release of Vltava on {node}. Upgrade that node first."
+        )));
     }
     // Creating the same link again succeeds, so that a client can repeat its request.
     if action == "create" && before.as_ref().is_some_and(|before| *before != after) {
@@ -134,7 +136,8 @@ fn check_unused(image: &Image, name: &str) -> Result<(), ApiError> {
     let under_way = switches::under_way(image).map(|(_, switch)| switch);
     if under_way.into_iter().chain(switches::moved(image)).any(|switch| switch.link == name) {
         return Err(policy_violation(format!(
-            "A switch needs '{name}': see --switch, or --unfence."
+            "The cluster mirror '{name}' cannot be deleted while a switch of clients uses \
+                 it: see --switch, or --unfence."
         )));
     }
     Ok(())
@@ -148,7 +151,10 @@ pub(super) fn store_copy_origins(image: &Image, resource: &AlterConfigsResource)
     let mut records = Vec::new();
     for config in resource.configs.iter().filter(|config| config.name != ACTION) {
         if config.name.len() + config.value.as_ref().map_or(0, String::len) > COPY_BYTES_MAX {
-            return Err(invalid("The source's cluster id is too long."));
+            return Err(invalid(format!(
+                "The entry for the origin of a copied item is too long: its name and its value, \
+                 which has the source's cluster id, may have {COPY_BYTES_MAX} bytes together."
+            )));
         }
         records.push(entry_record(mirrors::copies_key(link) + &config.name, config.value.clone()));
     }

@@ -259,7 +259,9 @@ pub(super) fn raise_epoch(
     epoch_min: LeaderEpoch,
 ) -> Result<VersionedRecord, ApiError> {
     if epoch_min > EPOCH_MAX {
-        return Err(invalid("The leader epoch is too high."));
+        return Err(invalid(format!(
+            "The leader epoch {epoch_min} is too high: a mirror may set at most {EPOCH_MAX}."
+        )));
     }
     // A PartitionChangeRecord can raise the epoch only by one. A PartitionRecord can set any epoch.
     let mut raised = current.clone();
@@ -439,7 +441,9 @@ impl Machine {
             return Err(changed_meanwhile(name));
         }
         if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
-            return Err(invalid("The source's cluster id is too long."));
+            return Err(invalid(format!(
+                "The source's cluster id is too long: it may have {CLUSTER_ID_BYTES_MAX} bytes."
+            )));
         }
         // `__` names include the remote log metadata topic, which brokers write as ordinary clients.
         if name.starts_with("__") {
@@ -459,7 +463,8 @@ impl Machine {
         let image = self.image();
         if is_unreadable(image, &mirrors::topic_key(topic.id)) {
             return Err(policy_violation(format!(
-                "Topic '{name}' has a mirror of a later release."
+                "Topic '{name}' has a mirror whose state was written by a later release of \
+                     Vltava. Upgrade the controllers, then try again."
             )));
         }
         let existing = mirrors::mirror_of(image, topic.id);
@@ -652,7 +657,9 @@ impl Machine {
                 if count <= 100_000 {
                     self.grow(&grown, permits)
                 } else {
-                    Err(invalid("The source has too many partitions."))
+                    Err(invalid(format!(
+                        "The source has {count} partitions, and a mirrored topic may have 100000."
+                    )))
                 }
             }
             ("rewound", ..) if parse_entry::<i64>(resource, "generation")? == mirror.generation => {

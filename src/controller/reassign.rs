@@ -114,7 +114,8 @@ impl Machine {
             if !has_working_replica || !self.is_unclean_election_enabled(topic) {
                 return Err(ApiError::new(
                     ErrorCode::InvalidReplicaAssignment,
-                    "The reassignment cannot be cancelled: none of the original replicas is in sync.",
+                    "The reassignment cannot be cancelled: none of the original replicas is \
+                         in sync. Wait until one has caught up.",
                 ));
             }
             change.election = Election::Unclean;

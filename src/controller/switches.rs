@@ -194,10 +194,16 @@ impl Machine {
         let peer = resource.resource_name.as_str();
         let next: Switch = decode_entry(resource, "state")?;
         let current = switches::with(image, peer);
-        if peer.len() > TEXT_BYTES_MAX || is_unreadable(image, &switch_key(peer)) {
-            return Err(invalid(
-                "The other cluster's id is too long, or a later release has switched with it.",
-            ));
+        if peer.len() > TEXT_BYTES_MAX {
+            return Err(invalid(format!(
+                "The id of the other cluster is too long: it may have {TEXT_BYTES_MAX} bytes."
+            )));
+        }
+        if is_unreadable(image, &switch_key(peer)) {
+            return Err(invalid(format!(
+                "The state of the switch with cluster '{peer}' was written by a later release of \
+                 Vltava. Upgrade the controllers, then try again."
+            )));
         }
 
         if current.as_ref() == Some(&next) {
@@ -226,7 +232,9 @@ impl Machine {
                 if switches::under_way(image).is_some()
                     || switches::fences(image).any(|(_, fence)| fence.serial > 0)
                 {
-                    return Err(policy_violation("Another switch is not finished.".to_owned()));
+                    return Err(policy_violation(
+                        "Another switch is not finished. Finish it, or take it back.".to_owned(),
+                    ));
                 }
             }
             // The switch is taken back, so its topics take writes again.

@@ -67,8 +67,8 @@ fn swap_record(
 
     if let Some(Entry { topic_id, folder, metadata, is_external, .. }) = &after {
         let is_new_table = present.is_none_or(|entry| entry.topic_id != *topic_id);
-        if is_new_table && !needs_table(image, *topic_id) {
-            return Err("The topic needs no table, or has one already.");
+        if is_new_table {
+            check_needs_table(image, *topic_id)?;
         }
         let is_in_folder = metadata.as_ref().is_none_or(|url| {
             url.starts_with(&format!("{folder}/metadata/")) && url.ends_with(METADATA_ENDING)
@@ -82,11 +82,20 @@ fn swap_record(
     Ok((MetadataRecord::Config(record), 0))
 }
 
-/// Whether the topic's settings ask for a table, and it has none yet.
-fn needs_table(image: &Image, topic_id: TopicId) -> bool {
-    image.topics.name(topic_id).is_some_and(|topic| tables::mode(image, topic).is_some())
-        && tables::of_topic(image, topic_id).is_none()
-        && tables::unreadable_of(image, &topic_id.to_string()).is_none()
+/// Checks that the topic's settings ask for a table, and that it has none yet.
+fn check_needs_table(image: &Image, topic_id: TopicId) -> Result<(), &'static str> {
+    let Some(topic) = image.topics.name(topic_id) else {
+        return Err("The topic of the table does not exist.");
+    };
+    if tables::mode(image, topic).is_none() {
+        return Err("The topic needs no table: its iceberg.mode does not ask for one.");
+    }
+    if tables::of_topic(image, topic_id).is_some()
+        || tables::unreadable_of(image, &topic_id.to_string()).is_some()
+    {
+        return Err("The topic has a table already.");
+    }
+    Ok(())
 }
 
 /// Checks the records that change the settings of one resource, and returns them unchanged. A table

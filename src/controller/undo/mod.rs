@@ -174,7 +174,8 @@ impl Machine {
         if excess > removable {
             tracing::warn!(
                 acts = excess - removable,
-                "the metadata has too many acts: the oldest can no longer be undone"
+                "the metadata stores too many destructive changes: the oldest are dropped, \
+                     and can no longer be undone"
             );
         }
         acts.iter()
