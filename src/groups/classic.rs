@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::member::{Member, keep, metadata_bytes};
+use crate::member::{Member, copy_protocols, metadata_bytes};
 use crate::records;
 use vltava_coordinator::Ticket;
 use vltava_protocol::error::ErrorCode;
@@ -85,15 +85,15 @@ pub(crate) struct ClassicGroup {
     pub(super) pending_syncs: BTreeSet<Arc<str>>,
     /// The number of members that wait in JoinGroup.
     pub(super) joining: usize,
-    /// The number of members that support each protocol.
-    votes: HashMap<String, usize>,
+    /// For each protocol name, the number of members that support it.
+    supporters: HashMap<String, usize>,
     /// The memory of all members' metadata, in bytes.
     pub(super) metadata_bytes: usize,
     /// The topics that members subscribe to; none if they are not known.
     pub(super) subscribed: Option<BTreeSet<String>>,
     /// Whether a new member has joined during the first rebalance.
     pub(super) new_member_added: bool,
-    /// The wait of the first rebalance, while it lasts.
+    /// The initial rebalance delay. It is set only during the first rebalance of an empty group.
     pub(super) initial: Option<InitialDelay>,
 }
 
@@ -126,7 +126,7 @@ impl ClassicGroup {
             pending_joins: BTreeSet::new(),
             pending_syncs: BTreeSet::new(),
             joining: 0,
-            votes: HashMap::new(),
+            supporters: HashMap::new(),
             metadata_bytes: 0,
             subscribed: None,
             new_member_added: false,
@@ -135,7 +135,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group's protocol type is "consumer", so that its members' metadata can be decoded.
-    pub(crate) fn is_consumers(&self) -> bool {
+    pub(crate) fn has_consumer_protocol_type(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
@@ -155,6 +155,7 @@ impl ClassicGroup {
             "{}: the counters do not agree with the members",
             self.id
         );
+
         self.previous = Some(self.state);
         self.state = to;
         self.state_since = Some(now);
@@ -163,12 +164,12 @@ impl ClassicGroup {
     /// Whether the counters and ids agree with the members.
     fn is_consistent(&self) -> bool {
         let joining = self.members.values().filter(|member| member.joining.is_some()).count();
-        let is_known = |id: &Arc<str>| self.members.contains_key(id);
+        let is_member = |id: &Arc<str>| self.members.contains_key(id);
         joining == self.joining
-            && self.leader.as_ref().is_none_or(is_known)
-            && self.instances.values().all(is_known)
-            && self.pending_syncs.iter().all(is_known)
-            && !self.pending_joins.iter().any(is_known)
+            && self.leader.as_ref().is_none_or(is_member)
+            && self.instances.values().all(is_member)
+            && self.pending_syncs.iter().all(is_member)
+            && !self.pending_joins.iter().any(is_member)
     }
 
     /// Adds a member. The first one becomes the leader.
@@ -179,9 +180,10 @@ impl ClassicGroup {
         if let Some(instance) = &member.instance_id {
             self.instances.insert(instance.clone(), member.id.clone());
         }
+
         self.leader.get_or_insert_with(|| member.id.clone());
         self.joining += usize::from(member.joining.is_some());
-        self.count_votes(&member, 1);
+        self.count_protocols(&member, 1);
         self.pending_joins.remove(&member.id);
         self.members.insert(member.id.clone(), member);
     }
@@ -190,29 +192,34 @@ impl ClassicGroup {
     pub(super) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let removed = self.members.remove(member_id);
         if let Some(member) = &removed {
-            self.count_votes(member, -1);
+            self.count_protocols(member, -1);
             self.joining -= usize::from(member.joining.is_some());
             if let Some(instance) = &member.instance_id {
                 self.instances.remove(instance);
             }
         }
+
         if self.is_leader(member_id) {
             self.leader = self.members.keys().next().cloned();
         }
+
         self.pending_joins.remove(member_id);
         self.pending_syncs.remove(member_id);
         removed
     }
 
-    /// Gives a static member a new id. Returns the ids of the requests that wait under the old member id.
+    /// Gives a static member a new member id. Returns the tickets of the JoinGroup and of the
+    /// SyncGroup that wait under the old id, or `None` if there is no such member.
     pub(super) fn rename(
         &mut self,
         old: &str,
         new: &Arc<str>,
     ) -> Option<(Option<Ticket>, Option<Ticket>)> {
         let mut member = self.members.remove(old)?;
-        let waiting = (member.joining.take(), member.syncing.take());
-        self.joining -= usize::from(waiting.0.is_some());
+        let joining = member.joining.take();
+        let syncing = member.syncing.take();
+        self.joining -= usize::from(joining.is_some());
+
         member.id = new.clone();
         // The client learns its new member id from the response to its current JoinGroup.
         member.is_new = false;
@@ -225,27 +232,34 @@ impl ClassicGroup {
         if self.pending_syncs.remove(old) {
             self.pending_syncs.insert(new.clone());
         }
+
         self.members.insert(new.clone(), member);
-        Some(waiting)
+        Some((joining, syncing))
     }
 
-    /// Updates a member that rejoins. Returns the request id of its earlier JoinGroup, if that still waits.
+    /// Stores the protocols and timeouts of a member that rejoins, and the `ticket` of its waiting
+    /// JoinGroup. Returns the ticket of an earlier JoinGroup that still waits, for the caller to
+    /// refuse.
     pub(super) fn update(
         &mut self,
         member_id: &str,
         protocols: &[JoinGroupRequestProtocol],
-        timeouts_ms: (i32, i32),
+        rebalance_timeout_ms: i32,
+        session_timeout_ms: i32,
         ticket: Option<Ticket>,
     ) -> Option<Ticket> {
         let mut member = self.members.remove(member_id)?;
-        self.count_votes(&member, -1);
-        member.protocols = keep(protocols);
-        (member.rebalance_timeout_ms, member.session_timeout_ms) = timeouts_ms;
-        self.count_votes(&member, 1);
-        let before = std::mem::replace(&mut member.joining, ticket);
-        self.joining = self.joining + usize::from(ticket.is_some()) - usize::from(before.is_some());
+        self.count_protocols(&member, -1);
+        member.protocols = copy_protocols(protocols);
+        member.rebalance_timeout_ms = rebalance_timeout_ms;
+        member.session_timeout_ms = session_timeout_ms;
+        self.count_protocols(&member, 1);
+
+        let earlier = std::mem::replace(&mut member.joining, ticket);
+        self.joining =
+            self.joining + usize::from(ticket.is_some()) - usize::from(earlier.is_some());
         self.members.insert(member.id.clone(), member);
-        before
+        earlier
     }
 
     /// Takes the request id of the member's waiting JoinGroup.
@@ -255,23 +269,26 @@ impl ClassicGroup {
         Some(ticket)
     }
 
-    fn count_votes(&mut self, member: &Member, by: isize) {
+    /// Adds a member's protocols to the group's counters if `change` is 1, or subtracts them if -1.
+    fn count_protocols(&mut self, member: &Member, change: isize) {
         let bytes = metadata_bytes(&member.protocols);
-        self.metadata_bytes = if by > 0 {
+        self.metadata_bytes = if change > 0 {
             self.metadata_bytes + bytes
         } else {
             self.metadata_bytes.saturating_sub(bytes)
         };
+
         for name in member.protocol_names() {
-            match self.votes.get_mut(name) {
-                Some(count) => *count = count.saturating_add_signed(by),
+            match self.supporters.get_mut(name) {
+                Some(count) => *count = count.saturating_add_signed(change),
                 None => {
-                    self.votes.insert(name.into(), usize::from(by > 0));
+                    self.supporters.insert(name.into(), usize::from(change > 0));
                 }
             }
         }
-        // Protocol names come from clients, so unused ones are removed.
-        self.votes.retain(|_, count| *count > 0);
+        // Clients choose the protocol names, so the map would grow without limit if unused ones
+        // stayed.
+        self.supporters.retain(|_, count| *count > 0);
     }
 
     /// Whether all members would still have a common protocol if a member with these protocols joined.
@@ -283,27 +300,25 @@ impl ClassicGroup {
         if self.state == State::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let everyone = |protocol: &JoinGroupRequestProtocol| {
-            self.followers(&protocol.name) == self.members.len()
-        };
-        self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(everyone)
+        self.protocol_type.as_deref() == Some(protocol_type)
+            && protocols.iter().any(|protocol| self.all_members_support(&protocol.name))
     }
 
-    /// The number of members that support a protocol.
-    fn followers(&self, protocol: &str) -> usize {
-        self.votes.get(protocol).copied().unwrap_or(0)
+    fn all_members_support(&self, protocol: &str) -> bool {
+        self.supporters.get(protocol).copied().unwrap_or(0) == self.members.len()
     }
 
-    /// The protocol that most members prefer among those that all support; the first by name if there are several.
+    /// Chooses the protocol of a generation. Each member votes for its most preferred protocol
+    /// among those that all members support. A tie goes to the first name in alphabetical order.
     pub(super) fn select_protocol(&self) -> Option<String> {
-        let mut ballot: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let choice =
-                member.protocol_names().find(|name| self.followers(name) == self.members.len())?;
-            *ballot.entry(choice).or_default() += 1;
+            let choice = member.protocol_names().find(|name| self.all_members_support(name))?;
+            *votes.entry(choice).or_default() += 1;
         }
-        let most = ballot.values().max()?;
-        ballot.iter().find(|(_, count)| *count == most).map(|(name, _)| (*name).into())
+
+        let most_votes = votes.values().max()?;
+        votes.iter().find(|(_, count)| *count == most_votes).map(|(name, _)| (*name).into())
     }
 
     /// Whether all known members wait in JoinGroup.
@@ -313,14 +328,8 @@ impl ClassicGroup {
 
     /// The longest rebalance timeout of any member.
     pub(super) fn rebalance_ms(&self) -> Millis {
-        Millis::from(
-            self.members
-                .values()
-                .map(|member| member.rebalance_timeout_ms)
-                .max()
-                .unwrap_or(0)
-                .max(0),
-        )
+        let longest = self.members.values().map(|member| member.rebalance_timeout_ms).max();
+        Millis::from(longest.unwrap_or(0).max(0))
     }
 
     /// Checks that `member_id` is a member, and that it is the current one for its instance id, if it has one.
@@ -332,7 +341,7 @@ impl ClassicGroup {
         if let Some(instance) = instance_id {
             match self.instances.get(instance) {
                 None => return Err(ErrorCode::UnknownMemberId),
-                Some(known) if known.as_ref() != member_id => {
+                Some(current_id) if current_id.as_ref() != member_id => {
                     return Err(ErrorCode::FencedInstanceId);
                 }
                 Some(_) => {}
@@ -354,6 +363,7 @@ impl ClassicGroup {
         if generation < 0 && member_id.is_empty() && instance_id.is_none() {
             return Err(ErrorCode::UnknownMemberId);
         }
+
         self.check_commit_in_transaction(member_id, instance_id, generation)?;
         // The member has joined the new generation but does not have its assignment yet.
         if self.state == State::CompletingRebalance {
@@ -371,11 +381,11 @@ impl ClassicGroup {
         instance_id: Option<&str>,
         generation: i32,
     ) -> Result<(), ErrorCode> {
-        if generation < 0
-            && (self.state == State::Empty || (member_id.is_empty() && instance_id.is_none()))
-        {
+        let is_anonymous = member_id.is_empty() && instance_id.is_none();
+        if generation < 0 && (self.state == State::Empty || is_anonymous) {
             return Ok(());
         }
+
         self.check_member(member_id, instance_id)?;
         if generation == self.generation || faults::is_planted("group-old-generation-commits") {
             Ok(())
@@ -388,18 +398,19 @@ impl ClassicGroup {
     pub(super) fn is_subscribed(&self, topic: &str) -> bool {
         self.subscribed
             .as_ref()
-            .map_or_else(|| self.is_consumers(), |topics| topics.contains(topic))
+            .map_or_else(|| self.has_consumer_protocol_type(), |topics| topics.contains(topic))
     }
 
     /// The topics that members subscribe to, if their metadata can be decoded.
     pub(super) fn subscriptions(&self) -> Option<BTreeSet<String>> {
-        if !self.is_consumers() {
+        if !self.has_consumer_protocol_type() {
             return None;
         }
         let mut topics = BTreeSet::new();
         if self.members.is_empty() {
             return Some(topics);
         }
+
         let protocol = self.protocol.as_deref()?;
         for member in self.members.values() {
             topics.extend(records::subscribed_topics(&member.metadata(protocol))?);

@@ -44,11 +44,14 @@ impl GroupMachine {
         step.reply(ticket, GroupReply::CommitOffsets(response));
     }
 
+    /// Checks that the client may commit offsets for the group, by the rules of the group's
+    /// protocol.
     fn check_commit(&self, request: &OffsetCommitRequest, version: i16) -> Result<(), ErrorCode> {
         let generation = request.generation_id_or_member_epoch;
         if !records::is_writable(&request.group_id) {
             return Err(ErrorCode::InvalidGroupId);
         }
+
         match self.groups.get(request.group_id.as_str()) {
             Some(Group::Classic(group)) => group.check_commit(
                 &request.member_id,
@@ -56,16 +59,18 @@ impl GroupMachine {
                 generation,
             ),
             Some(group) => {
-                let by = Committer {
+                let committer = Committer {
                     member_id: &request.member_id,
                     instance_id: request.group_instance_id.as_deref(),
                     epoch: generation,
                     version: Some(version),
                 };
-                self.check_modern_commit(group, by, request)
+                self.check_modern_commit(group, committer, request)
             }
+            // A client outside any group has no generation, and its commit creates the group.
             None if generation < 0 => Ok(()),
-            None if self.expects_strangers() => Err(ErrorCode::UnknownMemberId),
+            // A member that comes from a linked cluster must join here first.
+            None if self.is_linked_to_other_cluster() => Err(ErrorCode::UnknownMemberId),
             // Clients since KIP-848 understand GROUP_ID_NOT_FOUND. Earlier ones rejoin after ILLEGAL_GENERATION.
             None if version >= 9 => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
@@ -76,33 +81,47 @@ impl GroupMachine {
     pub(super) fn check_modern_commit(
         &self,
         group: &Group,
-        by: Committer<'_>,
+        committer: Committer<'_>,
         request: &impl CommitRequest,
     ) -> Result<(), ErrorCode> {
-        let id = |sent: &SentOffset<'_>| {
-            let id = Some(sent.topic_id).filter(|id| !id.is_zero());
-            id.or_else(|| self.image.topics.id(sent.topic)).unwrap_or_default()
-        };
-        // Clients take this error for a lost assignment. After STALE_MEMBER_EPOCH they would send the commit again.
-        if self.commits_to_namesake(group, by.member_id, request.offsets().map(|sent| id(&sent))) {
+        // A deleted topic was restored in place of a topic of the same name, whose partitions the
+        // member still holds. Clients treat UNKNOWN_MEMBER_ID as a lost assignment, whereas after
+        // STALE_MEMBER_EPOCH they would send the commit again.
+        let topic_ids = request.offsets().map(|sent| self.resolve_topic_id(&sent));
+        if self.commits_to_namesake(group, committer.member_id, topic_ids) {
             return Err(ErrorCode::UnknownMemberId);
         }
+
         let group = group.modern().filter(|group| group.kind() != GroupKind::Share);
-        let partitions = request.offsets().map(|sent| (sent.topic, id(&sent), sent.partition));
-        check_commit(group.ok_or(ErrorCode::GroupIdNotFound)?, by, partitions)
+        let partitions = request
+            .offsets()
+            .map(|sent| (sent.topic, self.resolve_topic_id(&sent), sent.partition));
+        check_commit(group.ok_or(ErrorCode::GroupIdNotFound)?, committer, partitions)
     }
 
+    /// The topic id that came with an offset, or else the current id of the named topic. Zero if
+    /// neither is known.
+    fn resolve_topic_id(&self, sent: &SentOffset<'_>) -> TopicId {
+        if sent.topic_id.is_zero() {
+            self.image.topics.id(sent.topic).unwrap_or_default()
+        } else {
+            sent.topic_id
+        }
+    }
+
+    /// Writes the offsets of a commit that has passed [`Self::check_commit`].
     fn commit_checked(
         &self,
         request: &OffsetCommitRequest,
         step: &mut Step,
     ) -> OffsetCommitResponse {
-        if let Some(Group::Classic(group)) = self.groups.get(request.group_id.as_str()) {
-            // A commit extends the session.
-            if matches!(group.state, State::Stable | State::PreparingRebalance) {
-                group.extend_session(&request.member_id, step);
-            }
+        // A commit counts as a heartbeat.
+        if let Some(Group::Classic(group)) = self.groups.get(request.group_id.as_str())
+            && matches!(group.state, State::Stable | State::PreparingRebalance)
+        {
+            group.extend_session(&request.member_id, step);
         }
+
         let retention_ms = request.retention_time_ms;
         // In versions 2 to 4 the client can set the retention. Since KIP-211 the broker decides.
         let expire_timestamp = (retention_ms != -1).then(|| step.now.saturating_add(retention_ms));
@@ -111,25 +130,29 @@ impl GroupMachine {
 
     /// Checks an OffsetFetch request. Returns whether the group can have offsets, or the member's error.
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<bool, ErrorCode> {
-        let member_id = request.member_id.as_deref();
-        match self.groups.get(request.group_id.as_str()) {
-            None | Some(Group::Share(_)) => Ok(false),
-            Some(group) => match group.modern() {
-                None => Ok(true),
-                Some(group) => match check_fetch(group, member_id, request.member_epoch) {
-                    // Undo or a switch makes the members join again, and Java's consumer would end with this error.
-                    Err(ErrorCode::UnknownMemberId)
-                        if self.names_replaced_topic(request) || self.expects_strangers() =>
-                    {
-                        Ok(true)
-                    }
-                    checked => checked.map(|()| true),
-                },
-            },
+        let group = match self.groups.get(request.group_id.as_str()) {
+            None | Some(Group::Share(_)) => return Ok(false),
+            Some(group) => group,
+        };
+        let Some(group) = group.modern() else { return Ok(true) };
+
+        match check_fetch(group, request.member_id.as_deref(), request.member_epoch) {
+            // Members are removed when `vltava undo` replaces their topic, or when they move to a
+            // linked cluster. They must be able to join again, but this error would stop Java's
+            // consumer.
+            Err(ErrorCode::UnknownMemberId)
+                if self.names_replaced_topic(request) || self.is_linked_to_other_cluster() =>
+            {
+                Ok(true)
+            }
+            checked => checked.map(|()| true),
         }
     }
 
-    /// Fetches the committed offsets of a group.
+    /// Answers OffsetFetch for one group: with the requested partitions, or with all committed
+    /// offsets if the request names no topics.
+    ///
+    /// With `require_stable`, a partition that has an offset in an open transaction gets an error.
     pub(super) fn fetch_offsets(
         &self,
         request: &OffsetFetchRequestGroup,
@@ -140,39 +163,46 @@ impl GroupMachine {
             ..OffsetFetchResponseGroup::default()
         };
         let offsets = match self.check_fetch(request) {
-            Ok(true) => self.offsets.of_group(&request.group_id),
+            Ok(true) => self.offsets.committed_by(&request.group_id),
             Ok(false) => None,
             Err(code) => {
                 response.error_code = code.code();
                 return response;
             }
         };
-        let unwanted = origin_in(&request.unknown_tags);
+
+        // A cluster link asks to leave out the offsets that were copied from a given origin.
+        let excluded_origin = origin_in(&request.unknown_tags);
         let answer = |topic: &str, topic_id: TopicId, partition: i32| {
             // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
             if require_stable && self.offsets.is_unstable(&request.group_id, topic, partition) {
                 return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
             }
+
             let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
             let stored = if is_mixed_up { 0 } else { partition };
-            let found = offsets
-                .and_then(|topics| topics.get(topic)?.get(&stored))
-                .filter(|known| unwanted.is_none() || known.origin != unwanted);
+            // The offsets of a deleted topic stay in memory until their tombstones are written.
             let deleted = self.deleted_topics.get(topic);
-            let found = found.filter(|known| !deleted.is_some_and(|it| it.takes(known.topic_id)));
-            partition_response(
-                partition,
-                found.filter(|known| is_same_topic(known.topic_id, topic_id)),
-                ErrorCode::None,
-            )
+            let committed = offsets
+                .and_then(|topics| topics.get(topic)?.get(&stored))
+                .filter(|committed| {
+                    excluded_origin.is_none() || committed.origin != excluded_origin
+                })
+                .filter(|committed| {
+                    !deleted.is_some_and(|deleted| deleted.owns_offset(committed.topic_id))
+                })
+                .filter(|committed| is_same_topic(committed.topic_id, topic_id));
+            partition_response(partition, committed, ErrorCode::None)
         };
+
         if let Some(topics) = &request.topics {
             for topic in topics {
-                let asked = topic.partition_indexes.iter();
                 response.topics.push(OffsetFetchResponseTopics {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
-                    partitions: asked
+                    partitions: topic
+                        .partition_indexes
+                        .iter()
                         .map(|partition| answer(&topic.name, topic.topic_id, *partition))
                         .collect(),
                     ..OffsetFetchResponseTopics::default()
@@ -193,7 +223,8 @@ impl GroupMachine {
         response
     }
 
-    /// Deletes offsets of a group, except for topics that its members subscribe to.
+    /// Answers OffsetDelete: deletes the group's offsets for the requested partitions, except in
+    /// topics that its members subscribe to.
     pub(super) fn delete_offsets(
         &self,
         request: &OffsetDeleteRequest,
@@ -204,7 +235,8 @@ impl GroupMachine {
             response.error_code = code.code();
             return response;
         }
-        let before = step.out.records.len();
+
+        let records_before = step.out.records.len();
         for topic in &request.topics {
             let is_subscribed = self.is_subscribed(&request.group_id, &topic.name);
             let code =
@@ -217,33 +249,34 @@ impl GroupMachine {
                     error_code: code.code(),
                     ..OffsetDeleteResponsePartition::default()
                 });
-                let is_known =
+
+                let has_offset =
                     self.offsets.get(&request.group_id, &topic.name, partition).is_some()
                         || self.offsets.is_unstable(&request.group_id, &topic.name, partition);
-                if is_known && !is_subscribed {
-                    step.record(records::offset_tombstone(
-                        &request.group_id,
-                        &topic.name,
-                        partition,
-                    ));
-                    if step.is_too_large() {
-                        // The tombstones must fit into one batch. If they do not, no offset is deleted.
-                        step.go_back_to(before);
-                        let error_code = ErrorCode::UnknownServerError.code();
-                        return OffsetDeleteResponse { error_code, ..Default::default() };
-                    }
+                if !has_offset || is_subscribed {
+                    continue;
+                }
+                step.record(records::offset_tombstone(&request.group_id, &topic.name, partition));
+                if step.is_too_large() {
+                    // The tombstones must fit into one batch. If they do not, no offset is deleted.
+                    step.truncate_records(records_before);
+                    let error_code = ErrorCode::UnknownServerError.code();
+                    return OffsetDeleteResponse { error_code, ..Default::default() };
                 }
             }
             response.topics.push(answered);
         }
-        step.metrics.deletions.add((step.out.records.len() - before) as u64);
+
+        step.metrics.deletions.add((step.out.records.len() - records_before) as u64);
         response
     }
 
     fn check_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
         match self.groups.get(group_id) {
             None => Err(ErrorCode::GroupIdNotFound),
-            Some(Group::Classic(group)) if group.state != State::Empty && !group.is_consumers() => {
+            Some(Group::Classic(group))
+                if group.state != State::Empty && !group.has_consumer_protocol_type() =>
+            {
                 Err(ErrorCode::NonEmptyGroup)
             }
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
@@ -288,11 +321,12 @@ fn write_offset(
     step: &mut Step,
 ) -> ErrorCode {
     // The limit counts UTF-16 units, as in Java. A text that no record can hold gets the same error.
-    let is_fitting = records::is_writable(&committed.metadata)
+    let fits = records::is_writable(&committed.metadata)
         && is_within(&committed.metadata, step.settings.offset_metadata_len_max);
-    if !is_fitting {
+    if !fits {
         return ErrorCode::OffsetMetadataTooLarge;
     }
+
     step.metrics.commits.add(1);
     step.record(records::offset(group_id, sent.topic, sent.partition, committed));
     ErrorCode::None
@@ -304,22 +338,22 @@ fn is_within(text: &str, max: usize) -> bool {
 }
 
 /// Whether two topic ids match. An unknown (zero) id matches any.
-fn is_same_topic(known: TopicId, asked: TopicId) -> bool {
-    known.is_zero() || asked.is_zero() || known == asked
+fn is_same_topic(stored: TopicId, asked: TopicId) -> bool {
+    stored.is_zero() || asked.is_zero() || stored == asked
 }
 
 fn partition_response(
     partition_index: i32,
-    found: Option<&Committed>,
+    committed: Option<&Committed>,
     code: ErrorCode,
 ) -> OffsetFetchResponsePartitions {
-    const NOWHERE: Offset = -1;
+    const NO_OFFSET: Offset = -1;
     OffsetFetchResponsePartitions {
         partition_index,
-        committed_offset: found.map_or(NOWHERE, |committed| committed.offset),
-        committed_leader_epoch: found.map_or(-1, |committed| committed.leader_epoch),
+        committed_offset: committed.map_or(NO_OFFSET, |committed| committed.offset),
+        committed_leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
         metadata: Some(
-            found.map_or_else(String::new, |committed| committed.metadata.as_ref().into()),
+            committed.map_or_else(String::new, |committed| committed.metadata.as_ref().into()),
         ),
         error_code: code.code(),
         ..OffsetFetchResponsePartitions::default()

@@ -43,8 +43,8 @@ pub trait CommitRequest {
     /// The same error for every partition.
     fn refused(&self, code: ErrorCode) -> Self::Response;
 
-    /// Removes the partitions that cannot be committed, and returns their errors. `look_up` finds a topic and completes
-    /// its name and id, or refuses it.
+    /// Removes the partitions that cannot be committed, and returns a response with their errors.
+    /// `look_up` finds a topic and fills in its missing name or id, or returns the topic's error.
     fn remove_refused<'a>(
         &mut self,
         look_up: impl FnMut(&mut String, &mut TopicId) -> Result<&'a TopicImage, ErrorCode>,
@@ -61,11 +61,14 @@ pub trait CommitResponse: Sized {
 
     /// Sets this error code on all partitions of the response.
     fn with_code(mut self, code: ErrorCode) -> Self {
-        self.codes().for_each(|known| *known = code.code());
+        for error_code in self.codes() {
+            *error_code = code.code();
+        }
         self
     }
 }
 
+/// Implements [`CommitRequest`] and [`CommitResponse`] for a request and its response types.
 macro_rules! commit_messages {
     ($request:ident => $response:ident, $topic:ident, $partition:ident) => {
         impl CommitRequest for $request {
@@ -92,7 +95,7 @@ macro_rules! commit_messages {
 
             fn refused(&self, code: ErrorCode) -> $response {
                 let topics = self.topics.iter().map(|topic| {
-                    let partitions = topic.partitions.iter().map(|one| one.partition_index);
+                    let partitions = topic.partitions.iter().map(|sent| sent.partition_index);
                     commit_messages!(@topic $topic, $partition, topic, partitions, code)
                 });
                 $response { topics: topics.collect(), ..Default::default() }
@@ -104,14 +107,17 @@ macro_rules! commit_messages {
             ) -> $response {
                 let mut response = $response::default();
                 self.topics.retain_mut(|topic| {
-                    let found = look_up(&mut topic.name, &mut topic.topic_id);
-                    let code = found.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
-                    let exists = |index| found.is_ok_and(|found| found.partition(index).is_some());
-                    let gone = topic.partitions.extract_if(.., |one| !exists(one.partition_index));
-                    let gone: Vec<PartitionId> = gone.map(|one| one.partition_index).collect();
-                    if !gone.is_empty() {
-                        let gone = gone.into_iter();
-                        response.topics.push(commit_messages!(@topic $topic, $partition, topic, gone, code));
+                    let image = look_up(&mut topic.name, &mut topic.topic_id);
+                    let code = image.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
+                    let exists = |index| image.is_ok_and(|image| image.partition(index).is_some());
+                    let refused: Vec<PartitionId> = topic
+                        .partitions
+                        .extract_if(.., |sent| !exists(sent.partition_index))
+                        .map(|sent| sent.partition_index)
+                        .collect();
+                    if !refused.is_empty() {
+                        let refused = refused.into_iter();
+                        response.topics.push(commit_messages!(@topic $topic, $partition, topic, refused, code));
                     }
                     !topic.partitions.is_empty()
                 });
@@ -126,13 +132,15 @@ macro_rules! commit_messages {
             }
 
             fn merge(&mut self, other: Self) {
-                let named = |topic: &$topic| (topic.name.clone(), topic.topic_id);
-                let known = self.topics.iter().enumerate().rev();
-                let mut positions: HashMap<_, _> = known.map(|(at, topic)| (named(topic), at)).collect();
+                let key = |topic: &$topic| (topic.name.clone(), topic.topic_id);
+                // In reverse, so that the first entry wins if a topic is listed twice.
+                let listed = self.topics.iter().enumerate().rev();
+                let mut positions: HashMap<_, _> = listed.map(|(index, topic)| (key(topic), index)).collect();
+
                 for topic in other.topics {
-                    let at = *positions.entry(named(&topic)).or_insert(self.topics.len());
-                    match self.topics.get_mut(at) {
-                        Some(known) => known.partitions.extend(topic.partitions),
+                    let index = *positions.entry(key(&topic)).or_insert(self.topics.len());
+                    match self.topics.get_mut(index) {
+                        Some(existing) => existing.partitions.extend(topic.partitions),
                         None => self.topics.push(topic),
                     }
                 }

@@ -7,7 +7,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::delete_groups::DeletableGroupResult;
 use vltava_protocol::wire::messages::describe_groups::DescribedGroup;
 use vltava_protocol::wire::messages::list_groups::{
@@ -16,7 +15,6 @@ use vltava_protocol::wire::messages::list_groups::{
 
 use crate::classic::{ClassicGroup, State};
 use crate::machine::{Group, GroupMachine};
-use crate::offsets::Committed;
 use crate::records;
 use crate::request::Surveyed;
 use crate::step::Step;
@@ -37,7 +35,7 @@ impl Filters {
         Self { states: states.collect(), types: types.collect() }
     }
 
-    fn pass(&self, group: &Group) -> bool {
+    fn matches(&self, group: &Group) -> bool {
         let Self { states, types } = self;
         (states.is_empty() || states.contains(&group.state_name().to_lowercase()))
             && (types.is_empty() || types.contains(group.kind().name()))
@@ -48,47 +46,57 @@ impl Filters {
 const DEAD: &str = "Dead";
 
 impl GroupMachine {
-    /// The groups that match, by name.
+    /// Lists the groups that match `filters`, sorted by group id.
     pub(super) fn list(&self, filters: &Filters) -> ListGroupsResponse {
-        let passing = self.groups.iter().filter(|(_, group)| filters.pass(group));
-        let mut groups: Vec<ListedGroup> = passing.map(listed).collect();
+        let mut groups: Vec<ListedGroup> = self
+            .groups
+            .iter()
+            .filter(|(_, group)| filters.matches(group))
+            .map(|(group_id, group)| list_entry(group_id, group))
+            .collect();
         groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         ListGroupsResponse { groups, ..ListGroupsResponse::default() }
     }
 
-    /// The state of every group.
+    /// Summarizes every group and its offsets, for metrics.
     pub(super) fn survey(&self) -> Vec<Surveyed> {
-        let surveyed = |(id, group): (&Arc<str>, &Group)| {
-            let topics = || self.offsets.of_group(id).into_iter().flatten();
-            let is_read =
-                |topic: &&Arc<str>| group.member_count() > 0 && self.is_subscribed(id, topic);
-            let commits = topics().flat_map(|(_, partitions)| partitions.values());
-            let offsets = topics().flat_map(|(topic, partitions)| {
-                let offset = |(partition, committed): (&PartitionId, &Committed)| {
-                    (topic.clone(), *partition, committed.offset)
-                };
-                partitions.iter().map(offset)
-            });
-            Surveyed {
-                group_id: id.clone(),
-                state: group.state_name(),
-                protocol: group.kind().name(),
-                members: group.member_count(),
-                offsets: offsets.collect(),
-                subscribed: topics().map(|(topic, _)| topic).filter(is_read).cloned().collect(),
-                committed_at: commits.map(|committed| committed.commit_timestamp).max(),
-            }
-        };
-        self.groups.iter().map(surveyed).collect()
+        self.groups.iter().map(|(group_id, group)| self.survey_group(group_id, group)).collect()
     }
 
-    /// Describes a classic group.
+    fn survey_group(&self, group_id: &Arc<str>, group: &Group) -> Surveyed {
+        let mut offsets = Vec::new();
+        let mut subscribed = Vec::new();
+        let mut committed_at = None;
+        for (topic, partitions) in self.offsets.committed_by(group_id).into_iter().flatten() {
+            if group.member_count() > 0 && self.is_subscribed(group_id, topic) {
+                subscribed.push(topic.clone());
+            }
+            for (partition, committed) in partitions {
+                offsets.push((topic.clone(), *partition, committed.offset));
+                committed_at = committed_at.max(Some(committed.commit_timestamp));
+            }
+        }
+
+        Surveyed {
+            group_id: group_id.clone(),
+            state: group.state_name(),
+            protocol: group.kind().name(),
+            members: group.member_count(),
+            offsets,
+            subscribed,
+            committed_at,
+        }
+    }
+
+    /// Describes a classic group. Any other group is reported as dead, from version 6 with an
+    /// error.
     pub(super) fn describe(&self, group_id: &str, version: i16) -> DescribedGroup {
         let message = match self.groups.get(group_id) {
-            Some(Group::Classic(group)) => return described(group),
+            Some(Group::Classic(group)) => return describe_classic(group),
             Some(_) => format!("Group {group_id} is not a classic group."),
             None => format!("Group {group_id} not found."),
         };
+
         let mut answer = DescribedGroup {
             group_id: group_id.into(),
             group_state: DEAD.into(),
@@ -103,8 +111,8 @@ impl GroupMachine {
 
     /// Deletes a group without members, and its offsets.
     pub(super) fn delete(&mut self, group_id: &str, step: &mut Step) -> DeletableGroupResult {
-        let checked = self.check_delete(group_id);
-        let code = checked
+        let code = self
+            .check_delete(group_id)
             .and_then(|()| self.write_offset_tombstones(group_id, step))
             .err()
             .unwrap_or(ErrorCode::None);
@@ -120,15 +128,15 @@ impl GroupMachine {
 
     /// Writes tombstones for all offsets of a group, or for none if they exceed a batch.
     fn write_offset_tombstones(&self, group_id: &str, step: &mut Step) -> Result<(), ErrorCode> {
-        let before = step.out.records.len();
+        let records_before = step.out.records.len();
         for (topic, partition) in self.offsets.partitions(group_id) {
             step.record(records::offset_tombstone(group_id, &topic, partition));
             if step.is_too_large() {
-                step.go_back_to(before);
+                step.truncate_records(records_before);
                 return Err(ErrorCode::UnknownServerError);
             }
         }
-        step.metrics.deletions.add((step.out.records.len() - before) as u64);
+        step.metrics.deletions.add((step.out.records.len() - records_before) as u64);
         Ok(())
     }
 
@@ -154,13 +162,14 @@ impl GroupMachine {
     }
 }
 
-fn listed((group_id, group): (&Arc<str>, &Group)) -> ListedGroup {
+/// The group's entry in a ListGroups response.
+fn list_entry(group_id: &str, group: &Group) -> ListedGroup {
     let protocol_type = match group {
         Group::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
         other => other.kind().name().into(),
     };
     ListedGroup {
-        group_id: group_id.as_ref().into(),
+        group_id: group_id.into(),
         protocol_type,
         group_state: group.state_name().into(),
         group_type: group.kind().name().into(),
@@ -168,7 +177,7 @@ fn listed((group_id, group): (&Arc<str>, &Group)) -> ListedGroup {
     }
 }
 
-fn described(group: &ClassicGroup) -> DescribedGroup {
+fn describe_classic(group: &ClassicGroup) -> DescribedGroup {
     let protocol = if group.state == State::Stable { group.protocol.as_deref() } else { None };
     DescribedGroup {
         group_id: group.id.as_ref().into(),

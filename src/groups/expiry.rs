@@ -39,7 +39,7 @@ use vltava_protocol::undo::How;
 pub(super) const PAUSE_MS: Millis = 5;
 
 /// The start of an offset's retention time.
-enum Since {
+enum RetentionStart {
     /// Retention starts at the given time, or at a later commit.
     Moment(Millis),
     /// Retention starts when the offset was committed.
@@ -56,14 +56,14 @@ pub(super) struct DeletedTopic {
     /// The id of the deleted topic, if the shard has seen the deletion. Then offsets without a topic id belong to it;
     /// otherwise they may belong to the current one.
     id_before: Option<TopicId>,
-    /// Whether its offsets were handed on for `vltava undo`.
-    is_noted: bool,
+    /// Whether its offsets were reported for `vltava undo`.
+    is_reported: bool,
 }
 
 impl DeletedTopic {
-    /// Whether an offset that was committed for this topic id belongs to the deleted topic. The id is zero if it is not
-    /// known.
-    pub(super) fn takes(self, committed_for: TopicId) -> bool {
+    /// Whether an offset that was committed for the topic id `committed_for` belongs to the deleted
+    /// topic, and not to a new topic of the same name. The id is zero if the commit had none.
+    pub(super) fn owns_offset(self, committed_for: TopicId) -> bool {
         match self.id_now {
             Some(_) if committed_for.is_zero() => self.id_before.is_some(),
             id_now => id_now != Some(committed_for),
@@ -82,114 +82,145 @@ impl GroupMachine {
             if step.is_full() {
                 break;
             }
-            let is_bare = self.expire_offsets(&group_id, group, step);
-            if is_bare && group.is_empty() {
+
+            let has_no_offsets = self.expire_offsets(&group_id, group, step);
+            if has_no_offsets && group.is_empty() {
                 self.write_tombstones(&group_id, step);
             }
         }
+
         let tombstones = step.out.records.len();
         if tombstones > 0 {
             info!(tombstones, "groups and offsets have expired");
         }
     }
 
-    /// Writes tombstones for expired offsets. Returns whether the group has no others.
+    /// Writes tombstones for the group's expired offsets. Returns whether that leaves the group
+    /// without committed or pending offsets.
     fn expire_offsets(&self, group_id: &str, group: &Group, step: &mut Step) -> bool {
-        let mut is_bare = !self.offsets.has_open(group_id);
-        let since = match group {
-            Group::Classic(group) => retention(group),
+        let mut has_no_offsets = !self.offsets.has_pending(group_id);
+        let start = match group {
+            Group::Classic(group) => retention_start(group),
             other => {
                 let empty_since = other.modern().and_then(ModernGroup::empty_since);
-                empty_since.map_or(Since::Commit, Since::Moment)
+                empty_since.map_or(RetentionStart::Commit, RetentionStart::Moment)
             }
         };
-        for (topic, partitions) in self.offsets.of_group(group_id).into_iter().flatten() {
-            let is_used = matches!(since, Since::Never) || self.is_subscribed(group_id, topic);
+
+        for (topic, partitions) in self.offsets.committed_by(group_id).into_iter().flatten() {
+            let is_used =
+                matches!(start, RetentionStart::Never) || self.is_subscribed(group_id, topic);
             for (partition, committed) in partitions {
-                let is_open = self.offsets.is_unstable(group_id, topic, *partition);
-                if !is_used && !is_open && !step.is_full() && has_expired(committed, &since, step) {
+                let is_pending = self.offsets.is_unstable(group_id, topic, *partition);
+                if !is_used
+                    && !is_pending
+                    && !step.is_full()
+                    && has_expired(committed, &start, step)
+                {
                     step.metrics.expirations.add(1);
                     step.record(records::offset_tombstone(group_id, topic, *partition));
                 } else {
-                    is_bare = false;
+                    has_no_offsets = false;
                 }
             }
         }
-        is_bare
+        has_no_offsets
     }
 
-    /// Finds topics that are in `before` and were deleted since. Compared by id, because a new topic may have the same
-    /// name.
+    /// Notes the topics with offsets that were deleted since the image `before`. Topics are
+    /// compared by id, because a new topic may have the same name.
     pub(super) fn find_deleted_topics(&mut self, before: &Image) {
         let topics = &self.image.topics;
-        let gone = self.offsets.topics().filter_map(|topic| {
-            let id_before = before.topics.id(topic);
-            let id_now = topics.id(topic);
-            let is_gone = id_before.is_some() && id_now != id_before;
-            is_gone.then(|| (topic.clone(), DeletedTopic { id_now, id_before, is_noted: false }))
-        });
-        if before.topics.gone_in(topics).next().is_some() {
-            self.deleted_topics.extend(gone);
+        let is_any_deleted = before.topics.gone_in(topics).next().is_some();
+        if is_any_deleted {
+            for topic in self.offsets.topics() {
+                let id_before = before.topics.id(topic);
+                let id_now = topics.id(topic);
+                if id_before.is_some() && id_now != id_before {
+                    let deleted = DeletedTopic { id_now, id_before, is_reported: false };
+                    self.deleted_topics.insert(topic.clone(), deleted);
+                }
+            }
         }
-        self.deleted_topics.iter_mut().for_each(|(topic, what)| what.id_now = topics.id(topic));
+
+        // A topic that was noted earlier may have been created again since.
+        for (topic, deleted) in &mut self.deleted_topics {
+            deleted.id_now = topics.id(topic);
+        }
     }
 
-    /// Finds deleted topics with offsets after loading: they were deleted while the shard did not run.
+    /// After loading, notes the topics with offsets that were deleted while the shard did not run:
+    /// those that do not exist, and those whose offsets were committed for another topic id.
     pub(super) fn find_topics_deleted_before(&mut self) {
         let topics = &self.image.topics;
         // An image without the offsets topic is older than the offsets, so it proves no deletion.
         if topics.id(OFFSETS_TOPIC).is_none() {
             return;
         }
-        let gone =
-            |topic| DeletedTopic { id_now: topics.id(topic), id_before: None, is_noted: false };
-        let unknown = self.offsets.topics().filter(|topic| topics.id(topic).is_none());
-        let committed = self.offsets.groups().flat_map(|(_, topics)| topics);
-        let replaced = committed.filter(|(topic, partitions)| {
-            partitions.values().any(|committed| gone(topic).takes(committed.topic_id))
-        });
-        let all = unknown.chain(replaced.map(|(topic, _)| topic));
-        self.deleted_topics.extend(all.map(|topic| (topic.clone(), gone(topic))));
+
+        let as_deleted =
+            |topic| DeletedTopic { id_now: topics.id(topic), id_before: None, is_reported: false };
+        let missing = self.offsets.topics().filter(|topic| topics.id(topic).is_none());
+        let replaced = self
+            .offsets
+            .groups()
+            .flat_map(|(_, topics)| topics)
+            .filter(|(topic, partitions)| {
+                partitions
+                    .values()
+                    .any(|committed| as_deleted(topic).owns_offset(committed.topic_id))
+            })
+            .map(|(topic, _)| topic);
+        self.deleted_topics
+            .extend(missing.chain(replaced).map(|topic| (topic.clone(), as_deleted(topic))));
     }
 
     /// The groups and partitions that have offsets of a deleted topic.
-    fn offsets_of<'a>(
+    fn offsets_of_deleted_topic<'a>(
         &'a self,
         topic: &'a str,
-        what: DeletedTopic,
+        deleted: DeletedTopic,
     ) -> BTreeSet<(&'a Arc<str>, PartitionId)> {
-        let mut gone = BTreeSet::new();
-        if what.takes(TopicId::ZERO) {
+        let mut offsets = BTreeSet::new();
+        if deleted.owns_offset(TopicId::ZERO) {
             // Pending offsets are removed too, however their transaction ends.
-            gone.extend(self.offsets.open_in(topic));
+            offsets.extend(self.offsets.pending_in_topic(topic));
         }
+
         for (group_id, topics) in self.offsets.groups() {
             let old = topics
                 .get(topic)
                 .into_iter()
                 .flatten()
-                .filter(|(_, committed)| what.takes(committed.topic_id));
-            gone.extend(old.map(|(partition, _)| (group_id, *partition)));
+                .filter(|(_, committed)| deleted.owns_offset(committed.topic_id));
+            offsets.extend(old.map(|(partition, _)| (group_id, *partition)));
         }
-        gone
+        offsets
     }
 
-    /// Writes tombstones for the offsets of a deleted topic.
-    fn expire_topic(&self, topic: &str, what: DeletedTopic, step: &mut Step) {
-        let mut returns = BTreeMap::new();
-        for (group_id, partition) in self.offsets_of(topic, what) {
+    /// Writes tombstones for the offsets of a deleted topic, until the batch is full. If
+    /// `vltava undo` can restore the topic, each committed offset is also kept in a receipt
+    /// ([`crate::receipts`]).
+    fn expire_topic(&self, topic: &str, deleted: DeletedTopic, step: &mut Step) {
+        let mut restorable = BTreeMap::new();
+        for (group_id, partition) in self.offsets_of_deleted_topic(topic, deleted) {
             if step.is_full() {
                 return;
             }
-            if let Some(known) = self.offsets.get(group_id, topic, partition) {
-                let mut lost = known.position(topic.to_owned(), partition);
+
+            if let Some(committed) = self.offsets.get(group_id, topic, partition) {
+                let mut lost = committed.position(topic.to_owned(), partition);
                 if lost.topic_id.is_zero() {
-                    lost.topic_id = what.id_before.unwrap_or_default();
+                    lost.topic_id = deleted.id_before.unwrap_or_default();
                 }
-                if *returns.entry(lost.topic_id).or_insert_with(|| self.can_return(lost.topic_id)) {
+                let is_restorable = *restorable
+                    .entry(lost.topic_id)
+                    .or_insert_with(|| self.can_restore_topic(lost.topic_id));
+                if is_restorable {
                     step.record(receipts::receipt(group_id, lost));
                 }
             }
+
             step.metrics.deletions.add(1);
             step.record(records::offset_tombstone(group_id, topic, partition));
         }
@@ -202,30 +233,35 @@ impl GroupMachine {
         ids
     }
 
-    /// Writes tombstones for the offsets of deleted topics, as many as one batch holds.
+    /// Writes tombstones for the offsets of deleted topics, as many as one batch holds, and sets a
+    /// timer for the rest. The offsets are first reported for `vltava undo`.
     pub(super) fn expire_deleted_topics(&mut self, step: &mut Step) {
         let mut lost = Vec::new();
-        for (topic, what) in self.deleted_topics.iter().filter(|(_, what)| !what.is_noted) {
-            let places = self.offsets_of(topic, *what).into_iter();
-            lost.extend(
-                places.map(|(group, partition)| {
-                    (group.to_string(), topic.to_string(), partition, None)
-                }),
-            );
+        for (topic, deleted) in
+            self.deleted_topics.iter().filter(|(_, deleted)| !deleted.is_reported)
+        {
+            for (group, partition) in self.offsets_of_deleted_topic(topic, *deleted) {
+                lost.push((group.to_string(), topic.to_string(), partition, None));
+            }
         }
-        self.deleted_topics.values_mut().for_each(|what| what.is_noted = true);
-        let noting = self.report_changes(lost, How::WithTopic, &Sender::default());
-        self.noting.push(noting);
-        self.noting.retain(|note| note.strong_count() > 0);
-        // Otherwise a crash could leave neither the offsets nor the note on them.
-        if !self.noting.is_empty() {
-            return step.wake(Timer::DeletedTopics, PAUSE_MS);
+        for deleted in self.deleted_topics.values_mut() {
+            deleted.is_reported = true;
         }
-        while let Some((topic, what)) = self.deleted_topics.pop_first() {
-            self.expire_topic(&topic, what, step);
+        let note = self.report_changes(lost, How::WithTopic, &Sender::default());
+        self.unwritten_notes.push(note);
+
+        // Wait until all undo notes are on disk. Otherwise a crash could lose both the offsets and
+        // the note from which they can be restored.
+        self.unwritten_notes.retain(|note| note.strong_count() > 0);
+        if !self.unwritten_notes.is_empty() {
+            return step.set_timer(Timer::DeletedTopics, PAUSE_MS);
+        }
+
+        while let Some((topic, deleted)) = self.deleted_topics.pop_first() {
+            self.expire_topic(&topic, deleted, step);
             if step.is_full() {
-                self.deleted_topics.insert(topic, what);
-                step.wake(Timer::DeletedTopics, PAUSE_MS);
+                self.deleted_topics.insert(topic, deleted);
+                step.set_timer(Timer::DeletedTopics, PAUSE_MS);
                 break;
             }
         }
@@ -233,23 +269,27 @@ impl GroupMachine {
 }
 
 /// The start of the retention time for offsets of a classic group (KIP-211).
-fn retention(group: &ClassicGroup) -> Since {
+fn retention_start(group: &ClassicGroup) -> RetentionStart {
     if group.protocol_type.is_none() {
-        return Since::Commit;
+        return RetentionStart::Commit;
     }
     match group.state {
-        State::Empty => group.state_since.map_or(Since::Commit, Since::Moment),
-        State::Stable if group.is_consumers() && group.subscribed.is_some() => Since::Commit,
-        _ => Since::Never,
+        State::Empty => group.state_since.map_or(RetentionStart::Commit, RetentionStart::Moment),
+        State::Stable if group.has_consumer_protocol_type() && group.subscribed.is_some() => {
+            RetentionStart::Commit
+        }
+        _ => RetentionStart::Never,
     }
 }
 
-fn has_expired(committed: &Committed, since: &Since, step: &Step) -> bool {
-    let from = match (committed.expire_timestamp, since) {
-        (_, Since::Never) => return false,
-        (Some(at), _) => return step.now >= at,
-        (None, Since::Moment(moment)) => committed.commit_timestamp.max(*moment),
-        (None, Since::Commit) => committed.commit_timestamp,
+/// Whether an offset has passed its own expiry time, if a client has set one, or else the
+/// broker's retention time.
+fn has_expired(committed: &Committed, start: &RetentionStart, step: &Step) -> bool {
+    let from = match (committed.expire_timestamp, start) {
+        (_, RetentionStart::Never) => return false,
+        (Some(expires_at), _) => return step.now >= expires_at,
+        (None, RetentionStart::Moment(moment)) => committed.commit_timestamp.max(*moment),
+        (None, RetentionStart::Commit) => committed.commit_timestamp,
     };
     step.now.saturating_sub(from) >= step.settings.offsets_retention_ms
 }

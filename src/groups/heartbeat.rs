@@ -7,6 +7,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
 impl GroupMachine {
+    /// Answers the Heartbeat of a classic member, which may belong to a consumer group (KIP-848).
     pub(super) fn heartbeat(
         &mut self,
         request: &HeartbeatRequest,
@@ -15,7 +16,7 @@ impl GroupMachine {
         let outcome = match self.classic(&request.group_id) {
             _ if request.group_id.is_empty() => Err(ErrorCode::InvalidGroupId),
             Some(group) => group.heartbeat(request, step),
-            None => self.beat_consumer_group(request, step),
+            None => self.classic_heartbeat_in_consumer_group(request, step),
         };
         let error_code = outcome.err().unwrap_or(ErrorCode::None).code();
         HeartbeatResponse { error_code, ..HeartbeatResponse::default() }
@@ -29,6 +30,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
+
         self.extend_session(&request.member_id, step);
         self.leader_sent_heartbeat |= self.is_leader(&request.member_id);
         // In CompletingRebalance the member has joined already: SyncGroup brings its assignment.
@@ -42,7 +44,7 @@ impl ClassicGroup {
     /// Restarts a member's session timer.
     pub(super) fn extend_session(&self, member_id: &str, step: &mut Step) {
         if let Some(member) = self.members.get(member_id) {
-            step.watch(&self.id, &member.id, member.session_ms());
+            step.set_session_timer(&self.id, &member.id, member.session_ms());
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Tells the cluster's history why groups rebalance, and who destroys their offsets. No decision depends on it.
+//! Records events for the cluster's history: why groups rebalance, and who destroys their offsets.
+//! No decision depends on these events.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use vltava_protocol::events::{Event, Kind, Recorder};
 use vltava_protocol::types::Offset;
 use vltava_protocol::undo::{How, LostOffsets};
 
-// What members have done, in words that fit one of them and several.
+// What a member did. Each text must read well after one member's name and after several.
 pub(crate) const JOINED: &str = "joined";
 pub(crate) const LEFT: &str = "left";
 pub(crate) const SILENT: &str = "dropped out, because no heartbeat came within the session timeout";
@@ -21,23 +22,30 @@ pub(crate) const NOT_REVOKED: &str =
     "dropped out, because revoking took longer than max.poll.interval.ms";
 pub(crate) const EXPELLED: &str = "had to join again, because all sessions were ended";
 
-/// Adds the reason that a client has given.
-pub(crate) fn with_reason(deed: &str, reason: Option<&str>) -> String {
+/// Appends the reason that a client has given, if any, to the description of its `action`.
+pub(crate) fn with_reason(action: &str, reason: Option<&str>) -> String {
     match reason.filter(|reason| !reason.is_empty()) {
-        Some(reason) => format!("{deed}, with the reason \"{reason}\""),
-        None => deed.to_owned(),
+        Some(reason) => format!("{action}, with the reason \"{reason}\""),
+        None => action.to_owned(),
     }
 }
 
 impl Step {
-    /// Records a member's deed, by its client id and host: its member id changes each time that it joins.
-    pub(crate) fn tell(&self, group: &str, (client_id, host): (&str, &str), deed: &str) {
+    /// Records what a member did. The member is named by its client id and host, because its
+    /// member id changes each time that it joins.
+    pub(crate) fn record_member_event(
+        &self,
+        group: &str,
+        client_id: &str,
+        host: &str,
+        action: &str,
+    ) {
         let members = vec![format!("{client_id} at {}", host.trim_start_matches('/'))];
-        self.events.record(Event { members, ..Kind::Rebalance.event(deed).of_group(group) });
+        self.events.record(Event { members, ..Kind::Rebalance.event(action).of_group(group) });
     }
 
     /// Records a rebalance that no member has caused.
-    pub(crate) fn tell_cause(&self, group: &str, why: &str) {
+    pub(crate) fn record_rebalance_cause(&self, group: &str, why: &str) {
         self.events.record(
             Kind::Rebalance.event(format!("a rebalance began, because {why}")).of_group(group),
         );
@@ -45,15 +53,16 @@ impl Step {
 }
 
 impl ClassicGroup {
-    pub(crate) fn tell(&self, member_id: &str, deed: &str, step: &Step) {
+    /// Records what a member of this group did. Does nothing for an unknown member.
+    pub(crate) fn record_member_event(&self, member_id: &str, action: &str, step: &Step) {
         if let Some(member) = self.members.get(member_id) {
-            step.tell(&self.id, (&member.client_id, &member.client_host), deed);
+            step.record_member_event(&self.id, &member.client_id, &member.client_host, action);
         }
     }
 
     /// Starts a rebalance that no member has caused.
     pub(crate) fn rebalance_because(&mut self, why: &str, step: &mut Step) {
-        step.tell_cause(&self.id, why);
+        step.record_rebalance_cause(&self.id, why);
         self.prepare_rebalance(why, step);
     }
 }
@@ -65,21 +74,27 @@ impl GroupMachine {
         self
     }
 
-    /// Records a deed of members of a group with server-side assignment.
-    pub(crate) fn tell(&self, group_id: &str, members: &[Arc<str>], deed: &str, step: &Step) {
-        let group = self.groups.get(group_id).and_then(Group::modern);
-        members
-            .iter()
-            .filter_map(|id| group?.client(id))
-            .for_each(|client| step.tell(group_id, client, deed));
+    /// Records what some members of a group with server-side assignment did.
+    pub(crate) fn record_member_event(
+        &self,
+        group_id: &str,
+        members: &[Arc<str>],
+        action: &str,
+        step: &Step,
+    ) {
+        let Some(group) = self.groups.get(group_id).and_then(Group::modern) else { return };
+        for (client_id, host) in members.iter().filter_map(|id| group.client(id)) {
+            step.record_member_event(group_id, client_id, host, action);
+        }
     }
 
-    /// `moved` is the sum of the distances from the old offsets to the new ones.
-    pub(crate) fn tell_loss(&self, lost: &LostOffsets, moved: Offset) {
-        let way = if moved < 0 { "back" } else { "forward" };
+    /// Records that a group's offsets were reset, deleted or have expired. `moved` is the sum of
+    /// the distances from the old offsets to the new ones, negative if they moved back.
+    pub(crate) fn record_offset_loss(&self, lost: &LostOffsets, moved: Offset) {
+        let direction = if moved < 0 { "back" } else { "forward" };
         let mut event = match lost.how {
             How::Reset => Kind::Data
-                .event(format!("reset the offsets, {way} by {} in all", moved.unsigned_abs()))
+                .event(format!("reset the offsets, {direction} by {} in all", moved.unsigned_abs()))
                 .by(&lost.who),
             How::Deleted => Kind::Data.event("deleted the offsets").by(&lost.who),
             How::Expired => {
@@ -87,7 +102,10 @@ impl GroupMachine {
             }
             How::WithTopic => return,
         };
-        lost.positions.iter().for_each(|at| event.add_partition(&at.topic, at.partition));
+
+        for position in &lost.positions {
+            event.add_partition(&position.topic, position.partition);
+        }
         self.events.record(event.of_group(&lost.group));
     }
 }

@@ -25,7 +25,7 @@ use tracing::warn;
 use crate::classic::{ClassicGroup, State};
 use crate::history;
 use crate::machine::{Group, GroupMachine};
-use crate::member::{Member, keep, metadata_bytes, rebalance_timeout_ms};
+use crate::member::{Member, copy_protocols, metadata_bytes, rebalance_timeout_ms};
 use crate::records;
 use crate::request::{GroupReply, RequestContext};
 use crate::step::{Step, UNPACKED_BYTES_MAX};
@@ -36,11 +36,13 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
-/// The members of a shard may have metadata of this size, or of so many of the largest batches. Kafka has no limit.
+/// The limit for the metadata of all classic members of a shard, in bytes. Kafka has no limit.
 const METADATA_BYTES: usize = 16 << 20;
+/// The limit is raised to the size of this many of the largest batches, if that is more.
 const METADATA_BATCHES: usize = 16;
-/// Members are refused only at this multiple of the limit: they count twice when they rejoin.
-const FOR_MEMBERS: usize = 4;
+/// Existing members are refused only at this multiple of the limit, because their metadata is
+/// counted twice when they rejoin.
+const LIMIT_FACTOR_FOR_MEMBERS: usize = 4;
 /// Metadata up to this size is always accepted, in bytes. A consumer of a hundred topics sends less.
 const SMALL_METADATA_BYTES: usize = 8 << 10;
 
@@ -54,8 +56,8 @@ pub(super) struct Joiner {
 }
 
 impl Joiner {
-    fn timeouts_ms(&self) -> (i32, i32) {
-        (rebalance_timeout_ms(&self.request, self.context.version), self.request.session_timeout_ms)
+    fn rebalance_timeout_ms(&self) -> i32 {
+        rebalance_timeout_ms(&self.request, self.context.version)
     }
 
     fn reason(&self) -> &str {
@@ -64,6 +66,8 @@ impl Joiner {
 }
 
 impl GroupMachine {
+    /// Handles JoinGroup: validates the request, creates the group if necessary, and passes the
+    /// request to the group. The reply may come in a later decision, when the rebalance completes.
     pub(super) fn join(
         &mut self,
         ticket: Ticket,
@@ -90,6 +94,7 @@ impl GroupMachine {
             );
             return step.refuse_join(ticket, &request.member_id, ErrorCode::GroupMaxSizeReached);
         }
+
         let is_new = match self.groups.get(request.group_id.as_str()) {
             Some(Group::Classic(_)) => false,
             Some(Group::Consumer(group)) if !group.members.is_empty() => {
@@ -102,6 +107,8 @@ impl GroupMachine {
             Some(Group::Share(_)) => {
                 return step.refuse_join(ticket, "", ErrorCode::InconsistentGroupProtocol);
             }
+            // The group is missing, or is an empty group of another protocol, which can be
+            // replaced.
             Some(_) | None if !request.member_id.is_empty() => {
                 return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownMemberId);
             }
@@ -110,7 +117,8 @@ impl GroupMachine {
         if is_new {
             self.create_group(&request.group_id, step);
         }
-        let new_id = self.name_member(&request, &context);
+
+        let new_id = self.generate_member_id(&request, &context);
         let Some(group) = self.classic(&request.group_id) else { return };
         group.join(Joiner { ticket, request, context, new_id }, step);
     }
@@ -122,22 +130,30 @@ impl GroupMachine {
         if bytes <= SMALL_METADATA_BYTES {
             return true;
         }
-        let held = self.groups.values().map(|group| match group {
-            Group::Classic(group) => group.metadata_bytes,
-            _ => 0,
-        });
-        let least =
+
+        let used_bytes: usize = self
+            .groups
+            .values()
+            .map(|group| match group {
+                Group::Classic(group) => group.metadata_bytes,
+                _ => 0,
+            })
+            .sum();
+        // With compression, one batch can hold much more metadata than its own size.
+        let base_limit =
             if step.settings.codec == Codec::None { METADATA_BYTES } else { UNPACKED_BYTES_MAX };
-        let most = least.max(step.settings.batch_bytes_max.saturating_mul(METADATA_BATCHES));
+        let limit = base_limit.max(step.settings.batch_bytes_max.saturating_mul(METADATA_BATCHES));
+
         let is_member = match self.groups.get(request.group_id.as_str()) {
             Some(Group::Classic(group)) => {
                 let instance = request.group_instance_id.as_deref();
                 group.members.contains_key(request.member_id.as_str())
-                    || instance.is_some_and(|it| group.instances.contains_key(it))
+                    || instance.is_some_and(|instance| group.instances.contains_key(instance))
             }
             _ => false,
         };
-        held.sum::<usize>() + bytes <= most.saturating_mul(if is_member { FOR_MEMBERS } else { 1 })
+        let factor = if is_member { LIMIT_FACTOR_FOR_MEMBERS } else { 1 };
+        used_bytes + bytes <= limit.saturating_mul(factor)
     }
 
     /// Creates a group, and writes its first snapshot. It replaces an empty group of another protocol.
@@ -149,15 +165,23 @@ impl GroupMachine {
         self.groups.insert(id, Group::Classic(Box::new(group)));
     }
 
-    /// Generates a member id: `<client id>-<random uuid>`, or `<instance id>-<random uuid>`.
-    fn name_member(&mut self, request: &JoinGroupRequest, context: &RequestContext) -> Arc<str> {
+    /// Generates a member id: `<client id>-<random uuid>`, or `<instance id>-<random uuid>` for a
+    /// static member. Returns an empty id if the client already has a member id.
+    fn generate_member_id(
+        &mut self,
+        request: &JoinGroupRequest,
+        context: &RequestContext,
+    ) -> Arc<str> {
         if !request.member_id.is_empty() {
             return "".into();
         }
+
+        // Set the version and variant bits of a random (version 4) UUID.
         let mut bytes = (self.randomness)();
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
         let hex = hex(&bytes);
+
         let prefix = request.group_instance_id.as_deref().unwrap_or(&context.client_id);
         let a = &hex[..8];
         let b = &hex[8..12];
@@ -168,7 +192,7 @@ impl GroupMachine {
     }
 }
 
-/// Whether the member fits into a record.
+/// Whether all names in the request are short enough for the group's record.
 fn is_writable(request: &JoinGroupRequest, context: &RequestContext) -> bool {
     let names = [request.group_instance_id.as_deref().unwrap_or_default(), &context.client_id];
     records::is_writable(&request.group_id)
@@ -187,15 +211,21 @@ impl ClassicGroup {
         } else if !self.supports(&joiner.request.protocol_type, &joiner.request.protocols) {
             step.refuse_join(joiner.ticket, member_id, ErrorCode::InconsistentGroupProtocol);
         } else if !member_id.is_empty() {
-            self.join_known(joiner, step);
+            self.join_with_member_id(joiner, step);
         } else if let Some(instance) = joiner.request.group_instance_id.clone() {
             match self.instances.get(instance.as_str()).cloned() {
                 Some(old) => self.replace_static(&old, joiner, step),
                 None => self.admit(joiner.new_id.clone(), joiner, step),
             }
         } else if joiner.context.version >= 4 {
+            // The client must join again with this id (KIP-394). The session timer frees an unused
+            // id.
             self.pending_joins.insert(joiner.new_id.clone());
-            step.watch(&self.id, &joiner.new_id, Millis::from(joiner.request.session_timeout_ms));
+            step.set_session_timer(
+                &self.id,
+                &joiner.new_id,
+                Millis::from(joiner.request.session_timeout_ms),
+            );
             step.refuse_join(joiner.ticket, &joiner.new_id, ErrorCode::MemberIdRequired);
         } else {
             self.admit(joiner.new_id.clone(), joiner, step);
@@ -217,23 +247,27 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles a JoinGroup request that has a member id.
-    fn join_known(&mut self, joiner: Joiner, step: &mut Step) {
+    /// Handles a JoinGroup request that has a member id: from a new client that was just given its
+    /// id, or from a member that rejoins. A member whose metadata is unchanged usually gets the
+    /// current generation again, without a rebalance.
+    fn join_with_member_id(&mut self, joiner: Joiner, step: &mut Step) {
         let member_id = joiner.request.member_id.as_str();
         let instance_id = joiner.request.group_instance_id.as_deref();
-        if let Some(name) = self.pending_joins.get(member_id).cloned() {
+        if let Some(pending_id) = self.pending_joins.get(member_id).cloned() {
             // Only dynamic members get an id in advance.
             match instance_id {
-                None => self.admit(name, joiner, step),
+                None => self.admit(pending_id, joiner, step),
                 Some(_) => {
                     step.refuse_join(joiner.ticket, member_id, ErrorCode::UnknownServerError)
                 }
             }
             return;
         }
+
         if let Err(code) = self.check_member(member_id, instance_id) {
             return step.refuse_join(joiner.ticket, member_id, code);
         }
+
         let unchanged = self
             .members
             .get(member_id)
@@ -241,12 +275,14 @@ impl ClassicGroup {
         match self.state {
             State::PreparingRebalance => self.rejoin(joiner, step),
             // Repeat the JoinGroup response: the first one may have been lost.
-            State::CompletingRebalance if unchanged => self.answer_current(&joiner, step),
+            State::CompletingRebalance if unchanged => {
+                self.reply_with_current_generation(&joiner, step)
+            }
             // The leader may know of changes that its metadata does not show, such as new partitions.
             State::Stable
                 if unchanged && (!self.is_leader(member_id) || self.may_ask_leader_again()) =>
             {
-                self.answer_current(&joiner, step)
+                self.reply_with_current_generation(&joiner, step)
             }
             State::CompletingRebalance | State::Stable => self.rejoin(joiner, step),
             State::Empty => step.refuse_join(joiner.ticket, member_id, ErrorCode::UnknownMemberId),
@@ -259,7 +295,8 @@ impl ClassicGroup {
         !self.leader_sent_heartbeat && self.members.len() > 1
     }
 
-    fn answer_current(&self, joiner: &Joiner, step: &mut Step) {
+    /// Answers a JoinGroup with the current generation, without a rebalance.
+    fn reply_with_current_generation(&self, joiner: &Joiner, step: &mut Step) {
         let mut reply = self.join_reply(&joiner.request.member_id);
         if self.is_leader(&joiner.request.member_id) {
             reply.members = self.for_leader();
@@ -285,67 +322,84 @@ impl ClassicGroup {
     /// A member rejoins, possibly with new metadata, so all members must rejoin.
     fn rejoin(&mut self, joiner: Joiner, step: &mut Step) {
         let request = &joiner.request;
-        let timeouts_ms = joiner.timeouts_ms();
-        let before =
-            self.update(&request.member_id, &request.protocols, timeouts_ms, Some(joiner.ticket));
-        if let Some(ticket) = before {
+        let earlier = self.update(
+            &request.member_id,
+            &request.protocols,
+            joiner.rebalance_timeout_ms(),
+            request.session_timeout_ms,
+            Some(joiner.ticket),
+        );
+        if let Some(ticket) = earlier {
             step.refuse_join(ticket, &request.member_id, ErrorCode::RebalanceInProgress);
         }
+
         if self.state != State::PreparingRebalance {
-            let deed = history::with_reason("asked for a rebalance", request.reason.as_deref());
-            self.tell(&request.member_id, &deed, step);
+            let action = history::with_reason("asked for a rebalance", request.reason.as_deref());
+            self.record_member_event(&request.member_id, &action, step);
         }
         self.rebalance_or_complete(joiner.reason(), step);
     }
 
-    /// Adds a new member.
-    fn admit(&mut self, name: Arc<str>, joiner: Joiner, step: &mut Step) {
+    /// Adds a new member with the id `member_id`, and starts or continues a rebalance.
+    fn admit(&mut self, member_id: Arc<str>, joiner: Joiner, step: &mut Step) {
         let request = &joiner.request;
-        let (rebalance_timeout_ms, session_timeout_ms) = joiner.timeouts_ms();
+        // During the first rebalance, a new member extends the wait for further members.
         if self.state == State::PreparingRebalance && self.previous == Some(State::Empty) {
             self.new_member_added = true;
         }
+
         let member = Member {
-            id: name.clone(),
+            id: member_id.clone(),
             instance_id: request.group_instance_id.as_deref().map(Into::into),
             client_id: joiner.context.client_id.clone(),
             client_host: joiner.context.client_host.clone(),
-            rebalance_timeout_ms,
-            session_timeout_ms,
-            protocols: keep(&request.protocols),
+            rebalance_timeout_ms: joiner.rebalance_timeout_ms(),
+            session_timeout_ms: request.session_timeout_ms,
+            protocols: copy_protocols(&request.protocols),
             assignment: Bytes::new(),
             joining: Some(joiner.ticket),
             syncing: None,
             is_new: true,
         };
         self.add(member, &request.protocol_type);
-        self.tell(&name, history::JOINED, step);
+
+        self.record_member_event(&member_id, history::JOINED, step);
         // The member does not know its id yet, and cannot send heartbeats. Without this limit, clients that give up and
         // return under new ids would fill the group.
-        step.watch(&self.id, &name, step.settings.new_member_join_timeout_ms);
+        step.set_session_timer(&self.id, &member_id, step.settings.new_member_join_timeout_ms);
         self.rebalance_or_complete(joiner.reason(), step);
     }
 
     /// A static member returns without its member id. It takes its old place with a new id, and the old id is fenced.
-    fn replace_static(&mut self, old: &Arc<str>, joiner: Joiner, step: &mut Step) {
+    fn replace_static(&mut self, old_id: &Arc<str>, joiner: Joiner, step: &mut Step) {
         let leader_before = self.leader.clone();
-        let name = joiner.new_id.clone();
-        if let Some((joining, syncing)) = self.rename(old, &name) {
+        let new_id = joiner.new_id.clone();
+        if let Some((joining, syncing)) = self.rename(old_id, &new_id) {
             if let Some(ticket) = joining {
-                step.refuse_join(ticket, old, ErrorCode::FencedInstanceId);
+                step.refuse_join(ticket, old_id, ErrorCode::FencedInstanceId);
             }
             if let Some(ticket) = syncing {
                 step.refuse_sync(ticket, ErrorCode::FencedInstanceId);
             }
         }
-        step.unwatch(&self.id, old);
-        step.watch(&self.id, &name, Millis::from(joiner.request.session_timeout_ms));
-        self.update(&name, &joiner.request.protocols, joiner.timeouts_ms(), Some(joiner.ticket));
-        self.tell(&name, "returned with the same group.instance.id", step);
+
+        step.cancel_session_timer(&self.id, old_id);
+        step.set_session_timer(&self.id, &new_id, Millis::from(joiner.request.session_timeout_ms));
+        let request = &joiner.request;
+        self.update(
+            &new_id,
+            &request.protocols,
+            joiner.rebalance_timeout_ms(),
+            request.session_timeout_ms,
+            Some(joiner.ticket),
+        );
+
+        self.record_member_event(&new_id, "returned with the same group.instance.id", step);
         match self.state {
+            // The group's protocol stays the same, so the other members need not rejoin.
             State::Stable if self.protocol.is_some() && self.select_protocol() == self.protocol => {
-                self.take_joining(&name);
-                self.resume_static(&name, leader_before.as_deref(), &joiner, step);
+                self.take_joining(&new_id);
+                self.resume_static(&new_id, leader_before.as_deref(), &joiner, step);
             }
             State::Stable => self.rebalance_or_complete(joiner.reason(), step),
             // The leader may already be preparing an assignment for the old id.
@@ -358,15 +412,16 @@ impl ClassicGroup {
     /// (KIP-814).
     fn resume_static(
         &self,
-        name: &str,
+        member_id: &str,
         leader_before: Option<&str>,
         joiner: &Joiner,
         step: &mut Step,
     ) {
         step.record(records::group(self));
-        let mut reply = self.join_reply(name);
+
+        let mut reply = self.join_reply(member_id);
         if joiner.context.version >= 9 {
-            reply.skip_assignment = self.is_leader(name);
+            reply.skip_assignment = self.is_leader(member_id);
             if reply.skip_assignment {
                 reply.members = self.for_leader();
             }

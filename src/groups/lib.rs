@@ -49,10 +49,10 @@
 //!
 //! # Other files
 //!
-//! * `commit.rs` checks, commits and fetches offsets, `describe.rs` lists and deletes groups, and `expiry.rs` expires
-//!   them.
-//! * `losses.rs` reports destroyed offsets.
-//! * `switching.rs` has the members that move between clusters.
+//! * `commit.rs` checks, commits and fetches offsets. `describe.rs` lists, describes and deletes
+//!   groups. `expiry.rs` removes expired offsets and groups.
+//! * `losses.rs` reports offsets that are deleted or overwritten, for `vltava undo`.
+//! * `switching.rs` handles members that move between linked clusters.
 
 pub(crate) mod classic;
 mod commit;

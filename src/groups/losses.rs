@@ -1,4 +1,5 @@
-//! Logs the offsets that a decision destroys, and hands them on for `vltava undo`.
+//! Logs the offsets that a decision deletes or overwrites, and passes them to the store from which
+//! `vltava undo` restores them.
 //!
 //! On the wire, a reset is a commit like that of a consumer without membership. It counts as a reset if it comes from
 //! an admin client, moves an offset back, or replaces one from the time when the group had members.
@@ -14,27 +15,35 @@ use vltava_coordinator::{Decision, Machine, StoredRecord, Ticket};
 use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_protocol::undo::{How, LostOffsets, Position, Restoring};
 
-/// Takes a group of the shard, and the offsets that one decision destroys. It must not wait. Its result lives
-/// until they are on the disk.
+/// Stores the offsets that one decision destroys, without blocking. The first argument is the id of
+/// any group of the shard. The returned reference is alive until the offsets are on disk.
 pub type Keep = Arc<dyn Fn(&str, Vec<LostOffsets>) -> Weak<()> + Send + Sync>;
 
 /// The sender of a request that may destroy offsets.
 #[derive(Clone, Debug, Default)]
 pub struct Sender {
-    /// Its principal.
+    /// The principal that sent the request.
     pub who: String,
     /// Whether its client id is that of an admin client.
     pub is_admin: bool,
     /// Whether it commits for a topic that is being restored, and may not exist yet.
     pub restores: bool,
-    /// The details of that; none from the tool of 0.2.0.
+    /// Which deleted topic is being restored. The tool of release 0.2.0 does not send this.
     pub restoring: Option<Restoring>,
-    /// The id of the act that the request takes back.
+    /// The id of the destructive change that this request undoes, if it comes from `vltava undo`.
     pub undoes: Option<String>,
 }
 
+/// The offsets of one group that a decision changes.
+#[derive(Default)]
+struct GroupChanges {
+    /// Whether any of the changes is more than a consumer's ordinary progress.
+    is_loss: bool,
+    positions: Vec<Position>,
+}
+
 impl Committed {
-    /// This offset as one that is lost.
+    /// Describes this offset for an undo note.
     pub(super) fn position(&self, topic: String, partition: PartitionId) -> Position {
         let Self { offset, leader_epoch, topic_id, .. } = *self;
         let metadata = self.metadata.to_string();
@@ -49,6 +58,8 @@ impl GroupMachine {
         self
     }
 
+    /// Decides a request that may destroy offsets, and reports the losses under the name of
+    /// `sender`. A commit that restores the offsets of a deleted topic is handled separately.
     pub(super) fn decide_for(
         &mut self,
         sender: &Sender,
@@ -57,7 +68,8 @@ impl GroupMachine {
         now: Millis,
     ) -> Decision<Self> {
         let how = match request {
-            // Members may be there, but they cannot have read the topic unless they have committed for its id.
+            // The group may have members. They cannot have read the restored topic unless they have
+            // committed for its id, and `restore_offsets` keeps such commits.
             GroupRequest::CommitOffsets { request, .. }
                 if sender.restores
                     && records::is_writable(&request.group_id)
@@ -71,72 +83,94 @@ impl GroupMachine {
             GroupRequest::CommitOffsets { .. } => How::Reset,
             _ => How::Deleted,
         };
+
         let decision = self.decide(ticket, request, now);
         self.report(&decision.records, how, sender);
         decision
     }
 
-    /// Reports the offsets that `records` will replace.
+    /// Reports the offsets that `records` will overwrite or delete. Call it before they are
+    /// applied.
     pub(super) fn report(&self, records: &[StoredRecord], how: How, sender: &Sender) {
         let changes = records.iter().filter_map(|record| match records::parse(record).ok()? {
             Entry::Offset { group, topic, partition, value } => {
-                Some((group, topic, partition, value.map(|value| value.at(0).offset)))
+                Some((group, topic, partition, value.map(|value| value.into_committed(0).offset)))
             }
             _ => None,
         });
         self.report_changes(changes.collect(), how, sender);
     }
 
-    /// Reports the offsets of these groups, topics and partitions, each with the one that replaces it.
+    /// Logs and stores the offsets that are about to be destroyed. Each change has a group, a
+    /// topic, a partition, and the new offset, which is `None` for a deletion.
+    ///
+    /// A group is reported only if at least one of its changes is a loss. The returned reference is
+    /// alive until the undo note is on disk.
     pub(super) fn report_changes(
         &self,
         changes: Vec<(String, String, PartitionId, Option<Offset>)>,
         how: How,
         sender: &Sender,
     ) -> Weak<()> {
-        let mut groups = BTreeMap::<String, (bool, Vec<Position>)>::new();
+        let mut groups = BTreeMap::<String, GroupChanges>::new();
         for (group, topic, partition, after) in changes {
-            let known = self.offsets.get(&group, &topic, partition);
-            // A step of undo always leaves a note, by which its act is known as undone.
-            let none = sender.undoes.as_ref().map(|_| Committed::now(-1, -1, None, 0));
-            let known = known.or(none.as_ref());
-            let Some(known) = known.filter(|known| Some(known.offset) != after) else { continue };
-            let is_loss =
-                sender.is_admin || none.is_some() || !self.is_progress(&group, known, after);
-            let (counts, positions) = groups.entry(group).or_default();
-            *counts |= is_loss;
-            positions.push(Position { after, ..known.position(topic, partition) });
+            // An undo must leave a note even where there was no offset, because the note is what
+            // marks the original change as undone.
+            let placeholder = sender.undoes.as_ref().map(|_| Committed::now(-1, -1, None, 0));
+            let Some(before) = self.offsets.get(&group, &topic, partition).or(placeholder.as_ref())
+            else {
+                continue;
+            };
+            if Some(before.offset) == after {
+                continue;
+            }
+
+            let is_loss = sender.is_admin
+                || sender.undoes.is_some()
+                || !self.is_progress(&group, before, after);
+            let changed = groups.entry(group).or_default();
+            changed.is_loss |= is_loss;
+            changed.positions.push(Position { after, ..before.position(topic, partition) });
         }
-        let mut all = Vec::new();
-        for (group, (_, positions)) in groups.into_iter().filter(|(_, (counts, _))| *counts) {
+
+        let mut losses = Vec::new();
+        for (group, GroupChanges { is_loss, positions }) in groups {
+            if !is_loss {
+                continue;
+            }
             let who = sender.who.clone();
             let partitions = positions.len();
-            let records: Offset = positions
+            let moved: Offset = positions
                 .iter()
-                .filter_map(|it| Some(it.after?.saturating_sub(it.offset)))
+                .filter_map(|position| Some(position.after?.saturating_sub(position.offset)))
                 .fold(0, Offset::saturating_add);
-            let skipped = (how == How::Reset).then_some(records);
+            let skipped = (how == How::Reset).then_some(moved);
             let topic = positions.first().map(|first| first.topic.as_str());
             tracing::info!(who, group, topic, partitions, skipped, "offsets are {}", how.words());
+
             let lost = LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() };
-            self.tell_loss(&lost, records);
-            all.push(lost);
+            self.record_offset_loss(&lost, moved);
+            losses.push(lost);
         }
-        self.hand_on(all)
+        self.store_losses(losses)
     }
 
-    /// Gives lost offsets to the keeper, if there are any.
-    pub(super) fn hand_on(&self, all: Vec<LostOffsets>) -> Weak<()> {
-        let group = all.first().map(|it| it.group.clone());
-        self.keep.as_ref().zip(group).map_or_else(Weak::new, |(keep, group)| keep(&group, all))
+    /// Passes lost offsets to the undo store. The returned reference is alive until they are on
+    /// disk.
+    pub(super) fn store_losses(&self, losses: Vec<LostOffsets>) -> Weak<()> {
+        let (Some(keep), Some(first)) = (&self.keep, losses.first()) else { return Weak::new() };
+        let group = first.group.clone();
+        keep(&group, losses)
     }
 
-    /// Whether a commit looks like the next one of a consumer without membership.
-    fn is_progress(&self, group: &str, known: &Committed, after: Option<Offset>) -> bool {
+    /// Whether replacing `before` with `after` looks like the next commit of a consumer without
+    /// membership: it moves forward, and `before` was committed after the last member left.
+    fn is_progress(&self, group: &str, before: &Committed, after: Option<Offset>) -> bool {
         let left_at = match self.groups.get(group) {
             Some(Group::Classic(group)) => group.protocol_type.as_ref().and(group.state_since),
             other => other.and_then(Group::modern).and_then(|group| group.empty_since()),
         };
-        after > Some(known.offset) && left_at.is_none_or(|at| known.commit_timestamp > at)
+        after > Some(before.offset)
+            && left_at.is_none_or(|left_at| before.commit_timestamp > left_at)
     }
 }

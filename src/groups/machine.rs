@@ -19,7 +19,7 @@ use crate::modern::any::ModernGroup;
 use crate::offsets::{Offsets, ProducerId};
 use crate::receipts::Receipts;
 use crate::request::{GroupReply, GroupRequest};
-use crate::restoring::Ahead;
+use crate::restoring::EarlyCommit;
 use crate::settings::GroupSettings;
 use crate::share::protocol::ShareGroup;
 use crate::step::Step;
@@ -167,10 +167,13 @@ pub struct GroupMachine {
     member_count: MemberCount,
     pub(super) keep: Option<Keep>,
     pub(super) events: Recorder,
-    /// The notes on the offsets of deleted topics that are not on the disk yet.
-    pub(super) noting: Vec<Weak<()>>,
+    /// One reference for each undo note about a deleted topic's offsets. It is alive until the note
+    /// is on disk.
+    pub(super) unwritten_notes: Vec<Weak<()>>,
+    /// The receipts that were read while loading.
     pub(super) receipts: Receipts,
-    pub(super) ahead: Vec<Ahead>,
+    /// The commits that wait for a deleted topic to be restored.
+    pub(super) early_commits: Vec<EarlyCommit>,
 }
 
 impl GroupMachine {
@@ -189,9 +192,9 @@ impl GroupMachine {
             member_count: MemberCount::default(),
             keep: None,
             events: Recorder::default(),
-            noting: Vec::new(),
+            unwritten_notes: Vec::new(),
             receipts: Receipts::new(),
-            ahead: Vec::new(),
+            early_commits: Vec::new(),
         }
     }
 
@@ -232,10 +235,15 @@ impl GroupMachine {
         }
     }
 
+    /// Begins a decision. Its batch limit is `max.message.bytes` of the offsets topic, if that is
+    /// set.
     pub(super) fn step(&self, now: Millis) -> Step {
         let mut settings = self.settings.clone();
-        let own = self.image.configs.value(ResourceType::TOPIC, OFFSETS_TOPIC, "max.message.bytes");
-        let bytes_max = own.and_then(|own| own.trim().parse().ok());
+        let bytes_max = self
+            .image
+            .configs
+            .value(ResourceType::TOPIC, OFFSETS_TOPIC, "max.message.bytes")
+            .and_then(|value| value.trim().parse().ok());
         settings.batch_bytes_max = bytes_max.unwrap_or(settings.batch_bytes_max);
         Step::new(settings, now, self.metrics.clone(), self.events.clone())
     }
@@ -268,6 +276,8 @@ impl Machine for GroupMachine {
         }
     }
 
+    /// Passes a request to its handler. Handlers that get the `ticket` add their own reply, which
+    /// for JoinGroup and SyncGroup may come in a later decision.
     fn decide(&mut self, ticket: Ticket, request: GroupRequest, now: Millis) -> Decision<Self> {
         let mut step = self.step(now);
         // Checked first: a decision with more records than a batch holds would have to be undone.
@@ -275,8 +285,11 @@ impl Machine for GroupMachine {
             step.reply(ticket, request.refused(ErrorCode::MessageTooLarge));
             return step.out;
         }
+
         let reply = match request {
-            GroupRequest::From(by, asked) => return self.decide_for(&by, ticket, *asked, now),
+            GroupRequest::From(sender, request) => {
+                return self.decide_for(&sender, ticket, *request, now);
+            }
             GroupRequest::Join { request, context } => {
                 self.join(ticket, request, context, &mut step);
                 return step.out;
@@ -305,7 +318,7 @@ impl Machine for GroupMachine {
                 return step.out;
             }
             GroupRequest::CommitInTransaction { request, version, verification_guard: guard } => {
-                self.commit_in_transaction(ticket, (&request, version), guard, &mut step);
+                self.commit_in_transaction(ticket, &request, version, guard, &mut step);
                 return step.out;
             }
             GroupRequest::Heartbeat(request) => {
@@ -334,6 +347,7 @@ impl Machine for GroupMachine {
                 GroupReply::DeleteOffsets(self.delete_offsets(&request, &mut step))
             }
         };
+
         step.reply(ticket, reply);
         step.out
     }
@@ -342,6 +356,7 @@ impl Machine for GroupMachine {
         matches!(timer, Timer::Expiry)
     }
 
+    /// Passes a due timer to its group, or runs the periodic removal of offsets.
     fn fire(&mut self, timer: Timer, now: Millis) -> Decision<Self> {
         let mut step = self.step(now);
         match &timer {
@@ -376,7 +391,7 @@ impl Machine for GroupMachine {
                 self.expire(&mut step);
                 self.report(&step.out.records, How::Expired, &Sender::default());
                 let interval_ms = self.settings.retention_check_interval_ms;
-                step.wake(Timer::Expiry, if step.is_full() { PAUSE_MS } else { interval_ms });
+                step.set_timer(Timer::Expiry, if step.is_full() { PAUSE_MS } else { interval_ms });
             }
             Timer::DeletedTopics => self.expire_deleted_topics(&mut step),
         }
@@ -405,27 +420,33 @@ impl Machine for GroupMachine {
         crate::transactional::append_refused(reply, code);
     }
 
+    /// Starts the timers of the loaded groups, and catches up with the topics that were deleted or
+    /// restored since the image `since`.
     fn loaded(&mut self, since: &Image, now: Millis) -> Decision<Self> {
         self.is_loading = false;
+
         // Records do not contain sessions: every member gets a full session from now.
         let mut step = self.step(now);
         let size_max = self.settings.max_size;
         for group_id in self.group_ids() {
             if let Some(group) = self.groups.get_mut(&group_id).and_then(Group::modern_mut) {
-                group.watch_all(&self.image, &mut step);
+                group.start_member_timers(&self.image, &mut step);
                 group.topics_changed(since, &self.image, &mut step);
             }
+
             let Some(group) = self.classic(&group_id) else { continue };
             for member in group.members.values() {
-                step.watch(&group_id, &member.id, member.session_ms());
+                step.set_session_timer(&group_id, &member.id, member.session_ms());
             }
             if group.members.len() > size_max {
                 info!(group = %group_id, members = group.members.len(), "a group has more members than group.max.size allows; rebalancing it");
                 group.rebalance_because("the group is over capacity", &mut step);
             }
         }
-        step.wake(Timer::Expiry, self.settings.retention_check_interval_ms);
-        self.note_receipts();
+
+        step.set_timer(Timer::Expiry, self.settings.retention_check_interval_ms);
+
+        self.store_receipts();
         self.find_topics_deleted_before();
         self.rejoin_readers_of_namesakes(&mut step);
         self.find_deleted_topics(since);
@@ -435,19 +456,25 @@ impl Machine for GroupMachine {
         step.out
     }
 
+    /// Applies new metadata: changed settings, a switch to a linked cluster, and changes of topics
+    /// and brokers, which can lead to new assignments and to deleted offsets.
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
-        self.settings =
-            self.settings_now.as_ref().map_or_else(|| self.settings.clone(), |now| now());
+        if let Some(settings_now) = &self.settings_now {
+            self.settings = settings_now();
+        }
         let mut step = self.step(now);
         let before = std::mem::replace(&mut self.image, image.clone());
+        // Members are dismissed once, when the clients are first sent to another cluster.
         if switches::moved(&before).is_none() {
             self.dismiss_moved_members(&mut step);
         }
+
         let racks_are_same = image.cluster.brokers.ptr_eq(&before.cluster.brokers);
         if image.topics.has_layout_of(&before.topics) && racks_are_same {
             // A new image arrives every half second, and most have no changes for groups.
             return step.out;
         }
+
         self.find_deleted_topics(&before);
         for group in self.groups.values_mut().filter_map(Group::modern_mut) {
             group.topics_changed(&before, image, &mut step);

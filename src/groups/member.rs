@@ -48,8 +48,10 @@ impl Member {
 
     /// The member's metadata for `protocol`; empty if it does not support that protocol.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self.protocols.iter().find(|offered| offered.name == protocol);
-        found.map_or_else(Bytes::new, |offered| offered.metadata.clone())
+        self.protocols
+            .iter()
+            .find(|offered| offered.name == protocol)
+            .map_or_else(Bytes::new, |offered| offered.metadata.clone())
     }
 
     /// The names of the member's protocols, each once, best first.
@@ -94,19 +96,23 @@ impl Member {
 }
 
 /// Copies the protocols out of a request, so that they do not keep its whole buffer alive.
-pub(super) fn keep(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
-    let keep = |protocol: &JoinGroupRequestProtocol| JoinGroupRequestProtocol {
-        name: protocol.name.clone(),
-        metadata: Bytes::copy_from_slice(&protocol.metadata),
-        ..JoinGroupRequestProtocol::default()
-    };
-    protocols.iter().map(keep).collect()
+pub(super) fn copy_protocols(
+    protocols: &[JoinGroupRequestProtocol],
+) -> Vec<JoinGroupRequestProtocol> {
+    protocols
+        .iter()
+        .map(|protocol| JoinGroupRequestProtocol {
+            name: protocol.name.clone(),
+            metadata: Bytes::copy_from_slice(&protocol.metadata),
+            ..JoinGroupRequestProtocol::default()
+        })
+        .collect()
 }
 
-/// The memory of protocols, in bytes.
+/// The memory that a member's protocols and their metadata occupy, in bytes.
 pub(super) fn metadata_bytes(protocols: &[JoinGroupRequestProtocol]) -> usize {
-    let one = size_of::<JoinGroupRequestProtocol>();
-    protocols.iter().map(|protocol| one + protocol.name.len() + protocol.metadata.len()).sum()
+    let overhead = size_of::<JoinGroupRequestProtocol>();
+    protocols.iter().map(|protocol| overhead + protocol.name.len() + protocol.metadata.len()).sum()
 }
 
 /// The rebalance timeout of a request: before version 1 it is the session timeout.

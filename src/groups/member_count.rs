@@ -12,34 +12,36 @@ const RECOUNT_MS: Millis = 1_000;
 /// One shard's contribution to the node-wide member count.
 #[derive(Debug, Default)]
 pub struct MemberCount {
-    all: Arc<AtomicUsize>,
-    mine: usize,
+    /// The sum over all shards of the node.
+    node_total: Arc<AtomicUsize>,
+    /// What this shard has added to `node_total`.
+    shard_count: usize,
     counted_at: Option<Millis>,
 }
 
 impl MemberCount {
     /// Creates the counter of another shard on the same node, starting with no members.
     pub fn for_another_shard(&self) -> Self {
-        Self { all: self.all.clone(), ..Self::default() }
+        Self { node_total: self.node_total.clone(), ..Self::default() }
     }
 
     /// The number of members on the node. This shard's own are counted by `count`, at most once a second.
     pub(super) fn total(&mut self, now: Millis, count: impl FnOnce() -> usize) -> usize {
-        let is_due = |at| !(at..at + RECOUNT_MS).contains(&now);
-        if self.counted_at.is_none_or(is_due) {
+        let is_due = self.counted_at.is_none_or(|last| !(last..last + RECOUNT_MS).contains(&now));
+        if is_due {
             self.counted_at = Some(now);
-            let mine = count();
-            self.all.fetch_add(mine, Ordering::Relaxed);
-            self.all.fetch_sub(self.mine, Ordering::Relaxed);
-            self.mine = mine;
+            let shard_count = count();
+            self.node_total.fetch_add(shard_count, Ordering::Relaxed);
+            self.node_total.fetch_sub(self.shard_count, Ordering::Relaxed);
+            self.shard_count = shard_count;
         }
-        self.all.load(Ordering::Relaxed)
+        self.node_total.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for MemberCount {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.mine, Ordering::Relaxed);
+        self.node_total.fetch_sub(self.shard_count, Ordering::Relaxed);
     }
 }
 

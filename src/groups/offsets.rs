@@ -34,11 +34,11 @@ pub(crate) struct Committed {
     pub(crate) expire_timestamp: Option<Millis>,
     /// The topic's id; zero if it is not known.
     pub(crate) topic_id: TopicId,
-    /// From where a link has copied the offset.
+    /// Identifies the origin of an offset that a cluster link has copied; none for a local commit.
     pub(crate) origin: Option<NonZeroU32>,
 }
 
-/// The origin of copied offsets that these tagged fields name.
+/// Reads the origin of copied offsets from the tagged fields of a request or record.
 pub(super) fn origin_in(tags: &UnknownTags) -> Option<NonZeroU32> {
     NonZeroU32::new(u32::from_be_bytes(*tags.get(tag::ORIGIN)?.first_chunk()?))
 }
@@ -84,7 +84,8 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    pub(crate) fn of_group(&self, group: &str) -> Option<&Topics> {
+    /// The committed offsets of a group, if it has any.
+    pub(crate) fn committed_by(&self, group: &str) -> Option<&Topics> {
         self.committed.get(group)
     }
 
@@ -99,9 +100,16 @@ impl Offsets {
     }
 
     /// The groups and partitions of a topic with pending offsets.
-    pub(crate) fn open_in(&self, topic: &str) -> impl Iterator<Item = (&Arc<str>, PartitionId)> {
-        let open = self.open.iter().filter_map(move |(group, of)| Some((group, of.get(topic)?)));
-        open.flat_map(|(group, partitions)| partitions.keys().map(move |at| (group, *at)))
+    pub(crate) fn pending_in_topic(
+        &self,
+        topic: &str,
+    ) -> impl Iterator<Item = (&Arc<str>, PartitionId)> {
+        self.open
+            .iter()
+            .filter_map(move |(group, topics)| Some((group, topics.get(topic)?)))
+            .flat_map(|(group, partitions)| {
+                partitions.keys().map(move |partition| (group, *partition))
+            })
     }
 
     pub(crate) fn get(
@@ -122,18 +130,20 @@ impl Offsets {
     }
 
     /// Whether the group has any pending offsets.
-    pub(crate) fn has_open(&self, group: &str) -> bool {
+    pub(crate) fn has_pending(&self, group: &str) -> bool {
         self.open.contains_key(group)
     }
 
     /// The partitions of a group with committed or pending offsets, each once.
     pub(crate) fn partitions(&self, group: &str) -> BTreeSet<(Arc<str>, PartitionId)> {
-        let committed = self.committed.get(group).into_iter().flatten();
-        let mut all: BTreeSet<_> =
-            committed.flat_map(|(topic, of)| of.keys().map(|at| (topic.clone(), *at))).collect();
-        let open = self.open.get(group).into_iter().flatten();
-        all.extend(open.flat_map(|(topic, of)| of.keys().map(|at| (topic.clone(), *at))));
-        all
+        let mut result = BTreeSet::new();
+        for (topic, partitions) in self.committed.get(group).into_iter().flatten() {
+            result.extend(partitions.keys().map(|partition| (topic.clone(), *partition)));
+        }
+        for (topic, partitions) in self.open.get(group).into_iter().flatten() {
+            result.extend(partitions.keys().map(|partition| (topic.clone(), *partition)));
+        }
+        result
     }
 
     /// Adds a committed offset.
@@ -152,6 +162,8 @@ impl Offsets {
             partitions.insert(partition, committed);
             return;
         }
+
+        // This is the group's first offset in the topic. All groups share one copy of the name.
         let name = match self.names.get_key_value(topic) {
             Some((name, _)) => name.clone(),
             None => topic.into(),
@@ -180,23 +192,24 @@ impl Offsets {
     /// Removes the committed and the pending offsets of a partition.
     pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: PartitionId) {
         self.remove_committed(group, topic, partition);
+
         let open =
             self.open.get(group).and_then(|topics| topics.get(topic)?.get(&partition)).cloned();
         for producer in open.unwrap_or_default() {
-            self.close(producer, group, topic, partition);
-            if let Some(groups) = self.pending.get_mut(&producer) {
-                if let Some(topics) = groups.get_mut(group) {
-                    if let Some(partitions) = topics.get_mut(topic) {
-                        partitions.remove(&partition);
-                    }
-                    topics.retain(|_, partitions| !partitions.is_empty());
+            self.remove_open(producer, group, topic, partition);
+            let Some(groups) = self.pending.get_mut(&producer) else { continue };
+            if let Some(topics) = groups.get_mut(group) {
+                if let Some(partitions) = topics.get_mut(topic) {
+                    partitions.remove(&partition);
                 }
-                groups.retain(|_, topics| !topics.is_empty());
+                topics.retain(|_, partitions| !partitions.is_empty());
             }
+            groups.retain(|_, topics| !topics.is_empty());
         }
         self.pending.retain(|_, groups| !groups.is_empty());
     }
 
+    /// Removes a committed offset, and the entries that become empty.
     fn remove_committed(&mut self, group: &str, topic: &str, partition: PartitionId) {
         let Some(topics) = self.committed.get_mut(group) else { return };
         let Some(partitions) = topics.get_mut(topic) else { return };
@@ -204,10 +217,12 @@ impl Offsets {
         if !partitions.is_empty() {
             return;
         }
+
         topics.remove(topic);
         if topics.is_empty() {
             self.committed.remove(group);
         }
+
         if let Some(count) = self.names.get_mut(topic) {
             debug_assert!(*count > 0, "the reference count of topic {topic} is already zero");
             *count -= 1;
@@ -217,7 +232,14 @@ impl Offsets {
         }
     }
 
-    fn close(&mut self, producer: ProducerId, group: &str, topic: &str, partition: PartitionId) {
+    /// Removes a producer's entry for a partition from `open`, and the entries that become empty.
+    fn remove_open(
+        &mut self,
+        producer: ProducerId,
+        group: &str,
+        topic: &str,
+        partition: PartitionId,
+    ) {
         let Some(topics) = self.open.get_mut(group) else { return };
         let Some(partitions) = topics.get_mut(topic) else { return };
         if let Some(producers) = partitions.get_mut(&partition) {
@@ -226,6 +248,7 @@ impl Offsets {
                 partitions.remove(&partition);
             }
         }
+
         if partitions.is_empty() {
             topics.remove(topic);
         }
@@ -234,18 +257,18 @@ impl Offsets {
         }
     }
 
-    /// Ends a producer's transaction. Its offsets become the committed ones, unless a later record has another offset
-    /// for the partition. The position in the log decides, because compaction may have removed the records between
-    /// them.
+    /// Ends a producer's transaction. If it is committed, its pending offsets become the committed
+    /// ones, except where a later record has already committed an offset for the partition. The
+    /// position in the log decides, because compaction may have removed the records between them.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, is_committed: bool) {
         for (group, topics) in self.pending.remove(&producer).unwrap_or_default() {
             for (topic, partitions) in topics {
                 for (partition, committed) in partitions {
-                    self.close(producer, &group, &topic, partition);
-                    let existing =
-                        self.get(&group, &topic, partition).map(|known| known.record_offset);
-                    if is_committed && existing.is_none_or(|known| committed.record_offset > known)
-                    {
+                    self.remove_open(producer, &group, &topic, partition);
+                    let is_latest = self
+                        .get(&group, &topic, partition)
+                        .is_none_or(|current| committed.record_offset > current.record_offset);
+                    if is_committed && is_latest {
                         self.put(&group, &topic, partition, committed);
                     }
                 }

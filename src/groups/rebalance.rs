@@ -11,7 +11,6 @@ use tracing::{debug, info};
 use crate::classic::{ClassicGroup, InitialDelay, State};
 use crate::history;
 use crate::machine::Timer;
-use crate::member::Member;
 use crate::records;
 use crate::request::GroupReply;
 use crate::step::Step;
@@ -40,26 +39,29 @@ impl ClassicGroup {
         }
     }
 
-    /// Starts a rebalance.
+    /// Starts a rebalance, and sets the timer that ends the wait for members. An empty group waits
+    /// for the initial rebalance delay. Any other group waits only until all members have rejoined.
     pub(super) fn prepare_rebalance(&mut self, reason: &str, step: &mut Step) {
         if self.state == State::CompletingRebalance {
             self.withdraw_assignments(step);
         }
         self.pending_syncs.clear();
         step.cancel(Timer::Sync(self.id.clone()));
+
         info!(group = %self.id, state = self.state.name(), generation = self.generation, reason, "preparing to rebalance");
         let is_first = self.state == State::Empty;
         self.transition(State::PreparingRebalance, step.now);
         self.initial = None;
+
         if is_first {
             let delay_ms = step.settings.initial_rebalance_delay_ms;
             let remaining_ms = (self.rebalance_ms() - delay_ms).max(0);
             self.initial = Some(InitialDelay { delay_ms, remaining_ms });
-            step.wake(Timer::Join(self.id.clone()), delay_ms);
+            step.set_timer(Timer::Join(self.id.clone()), delay_ms);
         } else if self.has_all_joined() {
             self.complete_join(step);
         } else {
-            step.wake(Timer::Join(self.id.clone()), self.rebalance_ms());
+            step.set_timer(Timer::Join(self.id.clone()), self.rebalance_ms());
         }
     }
 
@@ -72,9 +74,10 @@ impl ClassicGroup {
                 waiting.push((member.id.clone(), member.session_ms(), ticket));
             }
         }
+
         for (member, session_ms, ticket) in waiting {
             step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
-            step.watch(&self.id, &member, session_ms);
+            step.set_session_timer(&self.id, &member, session_ms);
         }
     }
 
@@ -91,28 +94,34 @@ impl ClassicGroup {
                 let delay_ms = step.settings.initial_rebalance_delay_ms.min(initial.remaining_ms);
                 let remaining_ms = (initial.remaining_ms - initial.delay_ms).max(0);
                 self.initial = Some(InitialDelay { delay_ms, remaining_ms });
-                step.wake(Timer::Join(self.id.clone()), delay_ms);
+                step.set_timer(Timer::Join(self.id.clone()), delay_ms);
             }
             _ => self.complete_join(step),
         }
     }
 
-    /// Removes members that have not rejoined, and begins the next generation.
+    /// Ends the wait for members: removes dynamic members that have not rejoined, and begins the
+    /// next generation. Static members stay until their sessions end.
     pub(super) fn complete_join(&mut self, step: &mut Step) {
         step.cancel(Timer::Join(self.id.clone()));
         self.initial = None;
-        let is_gone = |member: &&Member| member.joining.is_none() && member.instance_id.is_none();
-        let gone: Vec<Arc<str>> =
-            self.members.values().filter(is_gone).map(|member| member.id.clone()).collect();
+        let gone: Vec<Arc<str>> = self
+            .members
+            .values()
+            .filter(|member| member.joining.is_none() && member.instance_id.is_none())
+            .map(|member| member.id.clone())
+            .collect();
         for member in &gone {
             debug!(group = %self.id, %member, "a member has not rejoined in time");
             self.dismiss(member, history::NOT_REJOINED, step);
         }
+
         if !self.elect_leader() && !self.members.is_empty() {
             // Only static members remain, and none has rejoined. Wait until one does, or their sessions end.
             info!(group = %self.id, "no member has rejoined in time");
-            return step.wake(Timer::Join(self.id.clone()), self.rebalance_ms());
+            return step.set_timer(Timer::Join(self.id.clone()), self.rebalance_ms());
         }
+
         self.begin_generation(step);
         match self.state {
             State::Empty => {
@@ -127,24 +136,24 @@ impl ClassicGroup {
     /// leader.
     fn elect_leader(&mut self) -> bool {
         let Some(leader) = &self.leader else { return false };
-        let has_come = |member: &Member| member.joining.is_some();
-        if self.members.get(leader).is_some_and(has_come) {
+        if self.members.get(leader).is_some_and(|member| member.joining.is_some()) {
             return true;
         }
-        let next =
-            self.members.values().find(|member| has_come(member)).map(|member| member.id.clone());
-        let is_elected = next.is_some();
-        if is_elected {
-            self.leader = next;
-        }
-        is_elected
+
+        let Some(successor) = self.members.values().find(|member| member.joining.is_some()) else {
+            return false;
+        };
+        self.leader = Some(successor.id.clone());
+        true
     }
 
+    /// Increments the generation and chooses its protocol. A group without members becomes empty.
     fn begin_generation(&mut self, step: &Step) {
         // After 2³¹ − 1 comes 0, as in Kafka, because −1 means "no member".
         self.generation = self.generation.wrapping_add(1).max(0);
         self.pending_syncs.clear();
         self.leader_sent_heartbeat = false;
+
         if self.members.is_empty() {
             self.protocol = None;
             self.transition(State::Empty, step.now);
@@ -163,6 +172,7 @@ impl ClassicGroup {
             group = %self.id, generation = self.generation, members = self.members.len(),
             protocol = self.protocol.as_deref().unwrap_or_default(), "a new generation of the group begins"
         );
+
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(ticket) = self.take_joining(&id) {
@@ -171,9 +181,10 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(&id) else { continue };
             member.is_new = false;
             let session_ms: Millis = member.session_ms();
-            step.watch(&self.id, &id, session_ms);
+            step.set_session_timer(&self.id, &id, session_ms);
             self.pending_syncs.insert(id);
         }
+
         debug_assert_eq!(
             self.joining, 0,
             "{}: a generation begins while a JoinGroup is still unanswered",
@@ -185,14 +196,15 @@ impl ClassicGroup {
             "{}: a SyncGroup must be expected from every member",
             self.id
         );
-        step.wake(Timer::Sync(self.id.clone()), self.rebalance_ms());
+        step.set_timer(Timer::Sync(self.id.clone()), self.rebalance_ms());
     }
 
-    /// Removes a member. Its waiting requests get `UNKNOWN_MEMBER_ID`.
-    pub(super) fn dismiss(&mut self, member_id: &str, deed: &str, step: &mut Step) {
-        self.tell(member_id, deed, step);
+    /// Removes a member, and records `action` as the cause in the history. Its waiting requests get
+    /// `UNKNOWN_MEMBER_ID`.
+    pub(super) fn dismiss(&mut self, member_id: &str, action: &str, step: &mut Step) {
+        self.record_member_event(member_id, action, step);
         let Some(member) = self.remove(member_id) else { return };
-        step.unwatch(&self.id, &member.id);
+        step.cancel_session_timer(&self.id, &member.id);
         if let Some(ticket) = member.joining {
             step.refuse_join(ticket, "", ErrorCode::UnknownMemberId);
         }

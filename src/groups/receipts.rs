@@ -16,11 +16,12 @@ use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::undo::{How, LostOffsets, Position};
 
-/// The receipts that a loading shard has read: the offsets of each deleted topic, by group. A group with an
-/// unreadable receipt has an entry without topic and offsets, and so has its note.
+/// The receipts that a loading shard has read: the lost offsets by deleted topic and group. A group
+/// with an unreadable receipt is listed under `None` without offsets, and so appears in the note.
 pub(super) type Receipts = BTreeMap<Option<TopicId>, BTreeMap<String, Vec<Position>>>;
 
-/// The receipt for a lost offset. It has no room for metadata of more than some kilobytes.
+/// Builds the receipt for a lost offset. The commit's metadata is dropped if the key would be too
+/// long.
 pub(super) fn receipt(group_id: &str, mut position: Position) -> StoredRecord {
     if !records::is_writable(&format!("{UNDO}{}", encode(&position))) {
         position.metadata.clear();
@@ -30,13 +31,17 @@ pub(super) fn receipt(group_id: &str, mut position: Position) -> StoredRecord {
 
 impl GroupMachine {
     /// Whether `vltava undo` can bring this deleted topic back.
-    pub(super) fn can_return(&self, id: TopicId) -> bool {
+    pub(super) fn can_restore_topic(&self, id: TopicId) -> bool {
         undo::may_return(&self.image, id)
     }
 
     /// Remembers a replayed tombstone if it is a receipt.
     pub(super) fn read_receipt(&mut self, group: String, topic: &str) {
-        let Some(text) = topic.strip_prefix(UNDO).filter(|_| self.is_loading) else { return };
+        if !self.is_loading {
+            return;
+        }
+        let Some(text) = topic.strip_prefix(UNDO) else { return };
+
         let position = decode::<Position>(text).inspect_err(
             |why| tracing::warn!(group, %why, "cannot read an offset that is kept for undo"),
         );
@@ -44,17 +49,21 @@ impl GroupMachine {
         self.receipts.entry(id).or_default().entry(group).or_default().extend(position);
     }
 
-    /// Has the receipts that were read written into a note.
-    pub(super) fn note_receipts(&mut self) {
-        let all = std::mem::take(&mut self.receipts).into_iter();
-        let lost = |(group, positions)| LostOffsets {
-            group,
-            how: How::WithTopic,
-            who: String::new(),
-            positions,
-            undoes: None,
-        };
-        let current = all.filter(|(id, _)| id.is_none_or(|id| self.can_return(id)));
-        self.hand_on(current.flat_map(|(_, groups)| groups).map(lost).collect());
+    /// Passes the receipts that were read while loading to the undo store, except those of topics
+    /// that can no longer be restored.
+    pub(super) fn store_receipts(&mut self) {
+        let losses = std::mem::take(&mut self.receipts)
+            .into_iter()
+            .filter(|(id, _)| id.is_none_or(|id| self.can_restore_topic(id)))
+            .flat_map(|(_, groups)| groups)
+            .map(|(group, positions)| LostOffsets {
+                group,
+                how: How::WithTopic,
+                who: String::new(),
+                positions,
+                undoes: None,
+            })
+            .collect();
+        self.store_losses(losses);
     }
 }

@@ -5,7 +5,7 @@
 //! | type | key | value |
 //! |---|---|---|
 //! | 0, 1 | group, topic, partition | the offset, leader epoch, metadata, time of the commit |
-//! | 2 | group | a classic group's picture: protocol, generation, leader, members with subscriptions and assignments |
+//! | 2 | group | a classic group's snapshot: protocol, generation, leader, members with subscriptions and assignments |
 //! | 3–8, 16 | group, and member or nothing | parts of a consumer group: see [`crate::consumer`] |
 //! | 10–15 | group, and member or nothing | parts of a share group: see [`crate::share`] |
 //! | 17, 19–23 | group, and member or nothing | parts of a streams group: see [`crate::streams`] |
@@ -71,7 +71,7 @@ pub(super) enum Entry {
     /// An offset; none for a tombstone.
     Offset { group: String, topic: String, partition: PartitionId, value: Option<OffsetValue> },
     /// A classic group; none for a tombstone.
-    Group { group: String, picture: Option<Box<ClassicGroup>> },
+    Group { group: String, snapshot: Option<Box<ClassicGroup>> },
     /// A part of a group whose coordinator assigns; none for a tombstone.
     Modern { kind: GroupKind, group: String, key: GroupKey, value: Option<GroupValue> },
     /// A type that Kafka 4.3 does not know.
@@ -82,8 +82,8 @@ pub(super) enum Entry {
 pub(super) struct OffsetValue(OffsetCommitValue);
 
 impl OffsetValue {
-    /// The offset, with the position of its record.
-    pub(super) fn at(self, record_offset: Offset) -> Committed {
+    /// Converts the value to an offset. `record_offset` is the position of its record in the log.
+    pub(super) fn into_committed(self, record_offset: Offset) -> Committed {
         let Self(value) = self;
         Committed {
             record_offset,
@@ -98,7 +98,8 @@ impl OffsetValue {
     }
 }
 
-/// A record of a group whose coordinator assigns, in version 0; a tombstone without a value.
+/// Encodes a record of a group with server-side assignment, in version 0. Without a `value` it is
+/// a tombstone.
 pub(super) fn stored(key: &GroupKey, value: Option<&GroupValue>) -> StoredRecord {
     StoredRecord {
         key: key.encode().expect("names too long to be written are refused"),
@@ -107,14 +108,14 @@ pub(super) fn stored(key: &GroupKey, value: Option<&GroupValue>) -> StoredRecord
     }
 }
 
-/// Reads one record.
+/// Decodes a record of `__consumer_offsets`, according to the type at the start of its key.
 pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     let mut key = Reader::new(record.key.clone());
     let record_type = RecordType(key.i16()?);
     match record_type {
         RecordType::LEGACY_OFFSET_COMMIT | RecordType::OFFSET_COMMIT => {
             let key = OffsetCommitKey::decode(&mut key, 0)?;
-            let value = record.value.as_ref().map(offset_value).transpose()?;
+            let value = record.value.as_ref().map(decode_offset).transpose()?;
             Ok(Entry::Offset {
                 group: key.group,
                 topic: key.topic,
@@ -124,58 +125,64 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
         }
         RecordType::GROUP_METADATA => {
             let group = GroupMetadataKey::decode(&mut key, 0)?.group;
-            let picture = record.value.as_ref().map(|value| picture(&group, value)).transpose()?;
-            Ok(Entry::Group { group, picture: picture.map(Box::new) })
+            let snapshot =
+                record.value.as_ref().map(|value| decode_snapshot(&group, value)).transpose()?;
+            Ok(Entry::Group { group, snapshot: snapshot.map(Box::new) })
         }
         // All other keys begin with the group's name, and none uses the flexible encoding.
-        other => match other.kind() {
-            Some(kind) => {
-                let group = GroupMetadataKey::decode(&mut key, 0)?.group;
-                let key = GroupKey::decode(record.key.clone())?;
-                let value = record.value.clone();
-                let value = value.map(|value| GroupValue::decode(other.0, value)).transpose()?;
-                Ok(Entry::Modern { kind, group, key, value })
-            }
-            None => Ok(Entry::Unknown(record_type.0)),
-        },
+        other => {
+            let Some(kind) = other.kind() else { return Ok(Entry::Unknown(record_type.0)) };
+            let group = GroupMetadataKey::decode(&mut key, 0)?.group;
+            let key = GroupKey::decode(record.key.clone())?;
+            let value =
+                record.value.clone().map(|value| GroupValue::decode(other.0, value)).transpose()?;
+            Ok(Entry::Modern { kind, group, key, value })
+        }
     }
 }
 
-fn offset_value(value: &Bytes) -> Result<OffsetValue, DecodeError> {
+fn decode_offset(value: &Bytes) -> Result<OffsetValue, DecodeError> {
     let mut reader = Reader::new(value.clone());
     let version = reader.i16()?;
     Ok(OffsetValue(OffsetCommitValue::decode(&mut reader, version)?))
 }
 
 /// Decodes a classic group from its snapshot record; the group is stable or empty.
-fn picture(group: &str, value: &Bytes) -> Result<ClassicGroup, DecodeError> {
+fn decode_snapshot(group: &str, value: &Bytes) -> Result<ClassicGroup, DecodeError> {
     let mut reader = Reader::new(value.clone());
     let version = reader.i16()?;
     let value = GroupMetadataValue::decode(&mut reader, version)?;
+
     let mut group = ClassicGroup::new(group.into(), value.current_state_timestamp);
     if value.current_state_timestamp == -1 {
         group.state_since = None;
     }
     group.generation = value.generation;
     group.state = if value.members.is_empty() { State::Empty } else { State::Stable };
+
     for member in value.members {
         let member = read_member(member, value.protocol.as_deref());
         // If the record lists a member twice, the last entry counts.
         group.remove(&member.id);
         group.add(member, &value.protocol_type);
     }
+
     // The first member leads, unless the record names another member.
     let leader = value.leader.as_deref().and_then(|id| group.members.get_key_value(id));
     if let Some((id, _)) = leader {
         group.leader = Some(id.clone());
     }
-    group.protocol_type = Some(value.protocol_type).filter(|name| !name.is_empty());
+
+    group.protocol_type =
+        if value.protocol_type.is_empty() { None } else { Some(value.protocol_type) };
     group.protocol = value.protocol;
     group.subscribed = group.subscriptions();
     Ok(group)
 }
 
+/// Converts a member of a snapshot. The snapshot has its metadata only for the group's `protocol`.
 fn read_member(member: MemberMetadata, protocol: Option<&str>) -> Member {
+    // Records of version 0 have no rebalance timeout.
     let is_old = member.rebalance_timeout == -1;
     let protocol = JoinGroupRequestProtocol {
         name: protocol.unwrap_or_default().into(),
@@ -201,12 +208,34 @@ fn read_member(member: MemberMetadata, protocol: Option<&str>) -> Member {
     }
 }
 
-/// The snapshot of a classic group.
+/// Encodes the snapshot record of a classic group.
 pub(super) fn group(group: &ClassicGroup) -> StoredRecord {
-    let protocol = group.protocol.as_deref().unwrap_or_default();
-    // The members of a new group are written only once they have assignments.
-    let members = group.members.values().filter(|_| group.protocol.is_some());
-    let write = |member: &Member| MemberMetadata {
+    // The members of a new group are written only once the group has chosen a protocol.
+    let members = match &group.protocol {
+        Some(protocol) => {
+            group.members.values().map(|member| write_member(member, protocol)).collect()
+        }
+        None => Vec::new(),
+    };
+    let value = GroupMetadataValue {
+        protocol_type: group.protocol_type.clone().unwrap_or_default(),
+        generation: group.generation,
+        protocol: group.protocol.clone(),
+        leader: group.leader.as_deref().map(Into::into),
+        current_state_timestamp: group.state_since.unwrap_or(-1),
+        members,
+        ..GroupMetadataValue::default()
+    };
+
+    const VERSION: i16 = 3;
+    let mut writer = Writer::new();
+    writer.i16(VERSION);
+    value.encode(&mut writer, VERSION).expect("names too long to be written are refused");
+    StoredRecord { key: group_key(&group.id), value: Some(writer.freeze()) }
+}
+
+fn write_member(member: &Member, protocol: &str) -> MemberMetadata {
+    MemberMetadata {
         member_id: member.id.as_ref().into(),
         group_instance_id: member.instance_id.as_deref().map(Into::into),
         client_id: member.client_id.clone(),
@@ -216,21 +245,7 @@ pub(super) fn group(group: &ClassicGroup) -> StoredRecord {
         subscription: member.metadata(protocol),
         assignment: member.assignment.clone(),
         ..MemberMetadata::default()
-    };
-    let value = GroupMetadataValue {
-        protocol_type: group.protocol_type.clone().unwrap_or_default(),
-        generation: group.generation,
-        protocol: group.protocol.clone(),
-        leader: group.leader.as_deref().map(Into::into),
-        current_state_timestamp: group.state_since.unwrap_or(-1),
-        members: members.map(write).collect(),
-        ..GroupMetadataValue::default()
-    };
-    const VERSION: i16 = 3;
-    let mut writer = Writer::new();
-    writer.i16(VERSION);
-    value.encode(&mut writer, VERSION).expect("names too long to be written are refused");
-    StoredRecord { key: group_key(&group.id), value: Some(writer.freeze()) }
+    }
 }
 
 pub(super) fn group_tombstone(group_id: &str) -> StoredRecord {
@@ -262,11 +277,13 @@ pub(super) fn offset(
         topic_id: committed.topic_id,
         ..OffsetCommitValue::default()
     };
+
     if let Some(origin) = committed.origin
         && version >= 4
     {
         value.unknown_tags.push(tag::ORIGIN, &origin.get().to_be_bytes());
     }
+
     let mut writer = Writer::new();
     writer.i16(version);
     value.encode(&mut writer, version).expect("metadata too long to be written is refused");
@@ -297,7 +314,11 @@ fn offset_key(group_id: &str, topic: &str, partition: PartitionId) -> Bytes {
 /// The topics in a consumer's metadata. All versions begin with the version and the topics.
 pub(super) fn subscribed_topics(metadata: &Bytes) -> Option<BTreeSet<String>> {
     let mut reader = Reader::new(metadata.clone());
-    reader.i16().ok().filter(|version| *version >= 0)?;
+    let version = reader.i16().ok()?;
+    if version < 0 {
+        return None;
+    }
+
     let count = reader.i32().ok()?;
     let mut topics = BTreeSet::new();
     for _ in 0..count {

@@ -21,17 +21,17 @@ impl GroupMachine {
         match records::parse(record) {
             Ok(Entry::Offset { group, topic, partition, value: Some(value) }) => {
                 self.ensure_group(&group, timestamp);
-                self.offsets.put(&group, &topic, partition, value.at(offset));
+                self.offsets.put(&group, &topic, partition, value.into_committed(offset));
             }
             Ok(Entry::Offset { group, topic, partition, value: None }) => {
                 self.offsets.remove(&group, &topic, partition);
                 self.read_receipt(group, &topic);
             }
-            Ok(Entry::Group { group, picture }) => {
-                self.apply_group(&group, picture.map(|picture| *picture))
+            Ok(Entry::Group { group, snapshot }) => {
+                self.apply_group(&group, snapshot.map(|snapshot| *snapshot))
             }
             Ok(Entry::Modern { kind, group, key, value }) => {
-                self.apply_modern(kind, &group, (key, value), timestamp);
+                self.apply_modern(kind, &group, key, value, timestamp);
             }
             Ok(Entry::Unknown(record_type)) => {
                 warn!(offset, record_type, "skipping a group record of an unknown type")
@@ -51,7 +51,13 @@ impl GroupMachine {
         match records::parse(record) {
             Ok(Entry::Offset { group, topic, partition, value: Some(value) }) => {
                 self.ensure_group(&group, timestamp);
-                self.offsets.put_pending(producer_id, &group, &topic, partition, value.at(offset));
+                self.offsets.put_pending(
+                    producer_id,
+                    &group,
+                    &topic,
+                    partition,
+                    value.into_committed(offset),
+                );
             }
             _ => self.replay(offset, timestamp, record),
         }
@@ -65,36 +71,39 @@ impl GroupMachine {
         }
     }
 
-    fn apply_group(&mut self, group_id: &str, picture: Option<ClassicGroup>) {
-        match picture {
+    /// Applies the snapshot of a classic group, or its tombstone if `snapshot` is `None`.
+    fn apply_group(&mut self, group_id: &str, snapshot: Option<ClassicGroup>) {
+        match snapshot {
             // A classic group's tombstone must not remove a group that was upgraded to another protocol.
             None => {
                 if let Some(Group::Classic(_)) = self.groups.get(group_id) {
                     self.groups.remove(group_id);
                 }
             }
-            Some(picture) => {
+            Some(snapshot) => {
                 // While the shard runs, the group is ahead of its snapshot, which must not replace it.
-                let is_known = matches!(self.groups.get(group_id), Some(Group::Classic(_)));
-                if self.is_loading || !is_known {
-                    self.groups.insert(picture.id.clone(), Group::Classic(Box::new(picture)));
+                let exists = matches!(self.groups.get(group_id), Some(Group::Classic(_)));
+                if self.is_loading || !exists {
+                    self.groups.insert(snapshot.id.clone(), Group::Classic(Box::new(snapshot)));
                 }
             }
         }
     }
 
-    /// Applies a record of a coordinator-assigned group while loading. After loading, records are applied when they are
-    /// written.
+    /// Applies a record of a group with server-side assignment, and creates the group if necessary.
+    /// Does nothing after loading, because such groups apply their records when they write them.
     fn apply_modern(
         &mut self,
         kind: GroupKind,
         group_id: &str,
-        (key, value): (GroupKey, Option<GroupValue>),
+        key: GroupKey,
+        value: Option<GroupValue>,
         written: Millis,
     ) {
         if !self.is_loading {
             return;
         }
+
         if self.groups.get(group_id).is_none_or(|group| group.kind() != kind) {
             // Ignore the tombstone of a group that was replaced by one of another protocol.
             if value.is_none() {
@@ -104,8 +113,10 @@ impl GroupMachine {
             let Some(group) = Group::new_modern(kind, id.clone()) else { return };
             self.groups.insert(id, group);
         }
-        let group = self.groups.get_mut(group_id).and_then(Group::modern_mut);
-        if group.is_some_and(|group| !group.replay(key, value, written)) {
+
+        let Some(group) = self.groups.get_mut(group_id).and_then(Group::modern_mut) else { return };
+        let still_exists = group.replay(key, value, written);
+        if !still_exists {
             self.groups.remove(group_id);
         }
     }

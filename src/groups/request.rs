@@ -193,8 +193,9 @@ pub enum GroupReply {
 }
 
 impl GroupRequest {
-    /// The minimal size of the records that the request writes, for requests that can exceed a batch. Those are refused
-    /// before they change anything.
+    /// A lower bound for the size in bytes of the records that the request writes, so that a
+    /// request that exceeds a batch can be refused before it changes anything. 0 if it is never
+    /// that large.
     pub(super) fn written_bytes(&self) -> usize {
         match self {
             Self::CommitOffsets { request, .. } => offset_bytes(&request.group_id, request),
@@ -210,7 +211,8 @@ impl GroupRequest {
         }
     }
 
-    /// The reply to this request if it fails.
+    /// Builds the error reply to this request. `code` is first translated into an error that
+    /// clients of this request understand.
     pub(crate) fn refused(&self, code: ErrorCode) -> GroupReply {
         let code = match self {
             Self::From(..) => code,
@@ -219,6 +221,7 @@ impl GroupRequest {
             _ => coordinator_code(code),
         };
         let error_code = code.code();
+
         match self {
             Self::From(_, request) => request.refused(code),
             Self::Join { .. } => GroupReply::Join(JoinGroupResponse {
@@ -239,7 +242,7 @@ impl GroupRequest {
             Self::StreamsHeartbeat(_) => streams_heartbeat_refused(code),
             Self::DescribeStreams { group_ids } => describe_streams_refused(group_ids, code),
             Self::Leave(request) if code == ErrorCode::UnknownMemberId => {
-                GroupReply::Leave(nobody_left(request))
+                GroupReply::Leave(all_members_unknown(request))
             }
             Self::Leave(_) => GroupReply::Leave(LeaveGroupResponse {
                 error_code,
@@ -279,7 +282,7 @@ impl GroupRequest {
     }
 }
 
-/// The minimal size of the records of a commit.
+/// A lower bound for the size in bytes of a commit's records.
 fn offset_bytes(group_id: &str, request: &impl CommitRequest) -> usize {
     const OFFSET_BYTES_MIN: usize = 41;
     let bytes = |sent: SentOffset<'_>| {
@@ -327,7 +330,7 @@ fn delete_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
 }
 
 /// The LeaveGroup response that reports every member as unknown.
-pub(super) fn nobody_left(request: &LeaveGroupRequest) -> LeaveGroupResponse {
+pub(super) fn all_members_unknown(request: &LeaveGroupRequest) -> LeaveGroupResponse {
     let unknown = |member: &MemberIdentity| MemberResponse {
         member_id: member.member_id.clone(),
         group_instance_id: member.group_instance_id.clone(),
@@ -340,7 +343,7 @@ pub(super) fn nobody_left(request: &LeaveGroupRequest) -> LeaveGroupResponse {
     }
 }
 
-/// The error code for clients of a coordinator when an append has failed.
+/// Translates the error of a failed append into one that clients of a coordinator understand.
 pub(super) fn coordinator_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
@@ -364,7 +367,7 @@ fn fetch_code(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Maps an error for Heartbeat: one to a group that is still loading succeeds, as the member has nothing to do.
+/// Maps an error for Heartbeat. While the shard loads, it succeeds: the member has nothing to do.
 fn heartbeat_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,

@@ -1,8 +1,12 @@
-//! Gives groups their offsets back when a deleted topic returns.
+//! Gives groups their offsets back when `vltava undo` restores a deleted topic.
 //!
-//! `vltava undo` sends the offsets ahead, and the shard commits them at the moment when it sees the topic: a running
-//! consumer that found the topic without them would begin anew. They wait only in memory, so the tool sends them again
-//! afterwards.
+//! The tool sends the offsets before the topic is restored, and the shard commits them at the
+//! moment when it sees the topic. Otherwise a running consumer could find the topic without
+//! offsets, and reset its position. These early commits wait only in memory, so the tool sends them
+//! again afterwards.
+//!
+//! A *namesake* is a topic that was created under the name of the deleted topic, and that the
+//! restored topic replaces.
 
 use crate::commit::write_offsets;
 use crate::commit_messages::CommitRequest;
@@ -15,52 +19,67 @@ use vltava_protocol::undo::Restoring;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
 
-/// For how long offsets wait for their topic, and how many commits may wait.
-const AHEAD_MS: Millis = 5 * 60 * 1_000;
-const AHEAD_MAX: usize = 10_000;
+/// How long an early commit waits for its topic, in milliseconds.
+const EARLY_COMMIT_WAIT_MS: Millis = 5 * 60 * 1_000;
+/// How many early commits may wait in one shard.
+const EARLY_COMMITS_MAX: usize = 10_000;
 
-/// A commit that waits for the return of a deleted topic.
+/// A commit that waits for a deleted topic to be restored.
 #[derive(Debug)]
-pub(super) struct Ahead {
+pub(super) struct EarlyCommit {
+    /// The id of the deleted topic.
     topic_id: TopicId,
-    since: Millis,
+    received_at: Millis,
     request: OffsetCommitRequest,
 }
 
 impl GroupMachine {
-    /// Commits the offsets of a deleted topic, except where the group has committed since the topic's return.
+    /// Commits the offsets of a restored topic, except for partitions in which the group has
+    /// already committed since the topic was restored.
+    ///
+    /// If the topic is not restored yet, a commit that is marked as early is kept until then. Any
+    /// other gets a retriable error.
     pub(super) fn restore_offsets(
         &mut self,
         mut request: OffsetCommitRequest,
         restoring: Option<Restoring>,
         step: &mut Step,
     ) -> OffsetCommitResponse {
-        if let Some(Restoring { topic_id, is_ahead }) =
-            restoring.filter(|it| !self.is_back(&request, it.topic_id))
+        if let Some(Restoring { topic_id, is_ahead }) = restoring
+            && !self.is_restored(&request, topic_id)
         {
-            let is_kept =
-                |it: &Ahead| (it.topic_id, &it.request.group_id) != (topic_id, &request.group_id);
-            self.ahead.retain(|it| is_kept(it) && step.now - it.since < AHEAD_MS);
-            if !is_ahead || self.ahead.len() >= AHEAD_MAX {
+            self.early_commits.retain(|early| {
+                let is_superseded =
+                    early.topic_id == topic_id && early.request.group_id == request.group_id;
+                !is_superseded && step.now - early.received_at < EARLY_COMMIT_WAIT_MS
+            });
+            if !is_ahead || self.early_commits.len() >= EARLY_COMMITS_MAX {
                 return request.refused(ErrorCode::CoordinatorLoadInProgress);
             }
             let response = request.refused(ErrorCode::None);
-            self.ahead.push(Ahead { topic_id, since: step.now, request });
+            self.early_commits.push(EarlyCommit { topic_id, received_at: step.now, request });
             return response;
         }
+
         for topic in &mut request.topics {
-            let id = self.image.topics.id(&topic.name);
-            topic.partitions.retain(|it| {
-                let known = self.offsets.get(&request.group_id, &topic.name, it.partition_index);
-                known.is_none_or(|known| Some(known.topic_id) != id)
+            // An offset that has the topic's current id was committed after the topic was restored.
+            let current_id = self.image.topics.id(&topic.name);
+            topic.partitions.retain(|partition| {
+                self.offsets
+                    .get(&request.group_id, &topic.name, partition.partition_index)
+                    .is_none_or(|committed| Some(committed.topic_id) != current_id)
             });
-            topic.topic_id = id.filter(|_| restoring.is_some()).unwrap_or_default();
+            topic.topic_id = if restoring.is_some() {
+                current_id.unwrap_or_default()
+            } else {
+                TopicId::default()
+            };
         }
         write_offsets(&request.group_id, &request, None, step)
     }
 
-    /// Whether the topics of a commit have begun with the records of the deleted topic `id`.
-    fn is_back(&self, request: &OffsetCommitRequest, id: TopicId) -> bool {
+    /// Whether all topics of a commit were restored from the deleted topic `id`.
+    fn is_restored(&self, request: &OffsetCommitRequest, id: TopicId) -> bool {
         request.topics.iter().all(|topic| {
             let source =
                 self.image.topics.id(&topic.name).and_then(|new| undo::source(&self.image, new));
@@ -68,13 +87,17 @@ impl GroupMachine {
         })
     }
 
-    /// Handles the topics that have returned since the image `before`.
+    /// Applies the early commits of the topics that were restored since the image `before`, and
+    /// makes the readers of their namesakes join again.
     pub(super) fn topics_restored(&mut self, before: &Image, step: &mut Step) {
         let image = self.image.clone();
         for (topic, source) in undo::restored_since(before, &image) {
-            let is_its = |it: &mut Ahead| it.topic_id == source.topic_id;
-            for Ahead { request, .. } in Vec::from_iter(self.ahead.extract_if(.., is_its)) {
-                if !step.is_full() && self.is_back(&request, source.topic_id) {
+            let waiting: Vec<_> = self
+                .early_commits
+                .extract_if(.., |early| early.topic_id == source.topic_id)
+                .collect();
+            for EarlyCommit { request, .. } in waiting {
+                if !step.is_full() && self.is_restored(&request, source.topic_id) {
                     let restoring = Restoring { topic_id: source.topic_id, is_ahead: false };
                     self.restore_offsets(request, Some(restoring), step);
                 }
@@ -85,7 +108,8 @@ impl GroupMachine {
         }
     }
 
-    /// After loading: offsets that are left of a namesake show that no coordinator has seen how it was replaced.
+    /// After loading, makes the readers of replaced namesakes join again. If a namesake still has
+    /// offsets, no coordinator has handled its replacement yet.
     pub(super) fn rejoin_readers_of_namesakes(&mut self, step: &mut Step) {
         for topic in Vec::from_iter(self.deleted_topics.keys().cloned()) {
             if self.image.topics.id(&topic).is_some_and(|id| self.has_replaced_namesake(id)) {
@@ -94,18 +118,22 @@ impl GroupMachine {
         }
     }
 
-    /// Whether a request names a topic that has returned in the place of a namesake.
+    /// Whether a request names a topic that was restored in place of a namesake.
     pub(super) fn names_replaced_topic(&self, request: &OffsetFetchRequestGroup) -> bool {
-        let mut ids =
-            request.topics.iter().flatten().filter_map(|it| self.image.topics.id(&it.name));
-        ids.any(|id| self.has_replaced_namesake(id))
+        request
+            .topics
+            .iter()
+            .flatten()
+            .filter_map(|topic| self.image.topics.id(&topic.name))
+            .any(|id| self.has_replaced_namesake(id))
     }
 
     fn has_replaced_namesake(&self, id: TopicId) -> bool {
         undo::source(&self.image, id).is_some_and(|source| source.namesake.is_some())
     }
 
-    /// Whether a member commits positions that it has in a namesake, which it has not yet given up.
+    /// Whether a member's commit for `topics` has positions from a namesake: the member still holds
+    /// partitions of a deleted topic, and commits for a restored topic that it was not assigned.
     pub(super) fn commits_to_namesake(
         &self,
         group: &Group,
@@ -114,22 +142,29 @@ impl GroupMachine {
     ) -> bool {
         let Group::Consumer(group) = group else { return false };
         let Some(member) = group.members.get(member_id) else { return false };
-        let held = || member.current.assigned.keys().chain(member.current.revoking.keys());
-        held().any(|id| self.image.topics.by_id(*id).is_none())
-            && topics.any(|id| self.has_replaced_namesake(id) && held().all(|held| *held != id))
+        let held_topics = || member.current.assigned.keys().chain(member.current.revoking.keys());
+        let holds_deleted_topic = held_topics().any(|id| self.image.topics.by_id(*id).is_none());
+        holds_deleted_topic
+            && topics
+                .any(|id| self.has_replaced_namesake(id) && held_topics().all(|held| *held != id))
     }
 
-    /// Members have their positions in the namesake, and would go on from those. When they join again, they begin at
-    /// the committed offsets. Members of the consumer protocol need not: their partitions have topic ids, so they give
-    /// up the namesake's before they get the topic's. Java's consumer can end if it loses partitions without notice.
+    /// Makes the members that read `topic` by its name join again. They would otherwise continue
+    /// from their positions in the namesake. After joining, they begin at the committed offsets.
+    ///
+    /// Groups that use only the consumer protocol (KIP-848) are left alone. Their assignments have
+    /// topic ids, so they give up the namesake's partitions before they get the restored ones. And
+    /// Java's consumer can stop if it loses partitions without notice.
     fn rejoin_readers(&mut self, topic: &str, step: &mut Step) {
         for group_id in self.group_ids() {
-            let goes_by_name = match self.groups.get(&group_id) {
+            let reads_by_name = match self.groups.get(&group_id) {
                 Some(Group::Classic(_) | Group::Streams(_)) => true,
-                Some(Group::Consumer(group)) => group.members.values().any(|it| it.is_classic()),
+                Some(Group::Consumer(group)) => {
+                    group.members.values().any(|member| member.is_classic())
+                }
                 Some(Group::Share(_)) | None => false,
             };
-            if goes_by_name && self.is_subscribed(&group_id, topic) {
+            if reads_by_name && self.is_subscribed(&group_id, topic) {
                 tracing::info!(group = %group_id, topic, "the members must join again: their topic was replaced by undo");
                 self.expire_sessions(&group_id, step);
             }

@@ -41,15 +41,16 @@ pub struct ConsumerSettings {
 }
 
 impl ConsumerSettings {
-    fn of(config: &Config) -> Self {
+    /// Reads the `group.consumer.*` settings.
+    fn from_config(config: &Config) -> Self {
         let policy = config.group_consumer_migration_policy().to_lowercase();
         let mut assignors = [None; 2];
-        let named = config.group_consumer_assignors();
-        for (slot, found) in
-            assignors.iter_mut().zip(named.iter().filter_map(|name| Assignor::find(name)))
-        {
-            *slot = Some(found);
+        let names = config.group_consumer_assignors();
+        let enabled = names.iter().filter_map(|name| Assignor::find(name));
+        for (slot, assignor) in assignors.iter_mut().zip(enabled) {
+            *slot = Some(assignor);
         }
+
         Self {
             common: CommonSettings {
                 session_timeout_ms: bounded(
@@ -81,8 +82,11 @@ impl ConsumerSettings {
     }
 
     /// These settings with the group's overrides, within the broker's limits.
-    pub(super) fn of_group(self, image: &Image, group_id: &str) -> Self {
-        Self { common: self.common.of_group(GroupKind::Consumer, image, group_id), ..self }
+    pub(super) fn with_group_overrides(self, image: &Image, group_id: &str) -> Self {
+        Self {
+            common: self.common.with_group_overrides(GroupKind::Consumer, image, group_id),
+            ..self
+        }
     }
 
     /// The names of the enabled assignors.
@@ -90,6 +94,7 @@ impl ConsumerSettings {
         self.assignors.iter().flatten().map(|assignor| assignor.name()).collect()
     }
 
+    /// The default assignor.
     pub(super) fn assignor(&self) -> Assignor {
         self.assignors[0].unwrap_or(Assignor::Uniform)
     }
@@ -155,9 +160,9 @@ impl GroupSettings {
                 .ok()
                 .and_then(Codec::from_id)
                 .unwrap_or_default(),
-            consumer: ConsumerSettings::of(config),
+            consumer: ConsumerSettings::from_config(config),
             share: ShareSettings::of(config),
-            streams: StreamsSettings::of(config),
+            streams: StreamsSettings::from_config(config),
             ..Self::default()
         }
     }

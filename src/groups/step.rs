@@ -55,25 +55,28 @@ impl Step {
         records >= RECORDS_MAX || (records > 0 && self.bytes >= self.settings.batch_bytes_max / 2)
     }
 
-    /// Whether the records exceed one batch. The caller must then remove those it added ([`Step::go_back_to`]).
+    /// Whether the records exceed one batch. The caller must then remove those it added
+    /// ([`Step::truncate_records`]).
     pub(super) fn is_too_large(&self) -> bool {
         self.bytes + BATCH_HEADER_BYTES > self.settings.batch_bytes_max
     }
 
-    /// Removes all records but the first `records`.
-    pub(super) fn go_back_to(&mut self, records: usize) {
-        let gone: usize = self.out.records.drain(records..).map(|record| record.bytes()).sum();
-        self.bytes = self.bytes.saturating_sub(gone);
+    /// Keeps the first `count` records, and removes the rest.
+    pub(super) fn truncate_records(&mut self, count: usize) {
+        let removed_bytes: usize =
+            self.out.records.drain(count..).map(|record| record.bytes()).sum();
+        self.bytes = self.bytes.saturating_sub(removed_bytes);
     }
 
-    /// Whether the batch still fits with one more record.
+    /// Whether the batch still fits with one more record. If it is too large uncompressed, it is
+    /// compressed to find out.
     pub(super) fn has_room_for(&self, record: &StoredRecord) -> bool {
         let records = self.out.records.iter().chain([record]);
-        let most = self.settings.batch_bytes_max;
+        let limit = self.settings.batch_bytes_max;
         let bytes: usize = records.clone().map(StoredRecord::bytes).sum();
-        bytes + BATCH_HEADER_BYTES <= most
+        bytes + BATCH_HEADER_BYTES <= limit
             || (bytes <= UNPACKED_BYTES_MAX
-                && batch(records, self.settings.codec, self.now).len() <= most)
+                && batch(records, self.settings.codec, self.now).len() <= limit)
     }
 
     pub(super) fn record(&mut self, record: StoredRecord) {
@@ -82,7 +85,7 @@ impl Step {
     }
 
     /// Sets a timer that comes due in `after_ms`.
-    pub(super) fn wake(&mut self, timer: Timer, after_ms: Millis) {
+    pub(super) fn set_timer(&mut self, timer: Timer, after_ms: Millis) {
         self.out.timers.push((timer, Some(self.now.saturating_add(after_ms.max(0)))));
     }
 
@@ -91,18 +94,23 @@ impl Step {
     }
 
     /// Sets the timer for a member's session timeout.
-    pub(super) fn watch(&mut self, group: &Arc<str>, member: &Arc<str>, after_ms: Millis) {
-        self.wake(Timer::Session { group: group.clone(), member: member.clone() }, after_ms);
+    pub(super) fn set_session_timer(
+        &mut self,
+        group: &Arc<str>,
+        member: &Arc<str>,
+        after_ms: Millis,
+    ) {
+        self.set_timer(Timer::Session { group: group.clone(), member: member.clone() }, after_ms);
     }
 
     /// Cancels a member's session timer.
-    pub(super) fn unwatch(&mut self, group: &Arc<str>, member: &Arc<str>) {
+    pub(super) fn cancel_session_timer(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.cancel(Timer::Session { group: group.clone(), member: member.clone() });
     }
 
     /// Cancels all timers of a member of a group with server-side assignment.
     pub(super) fn cancel_all(&mut self, group: &Arc<str>, member: &Arc<str>) {
-        self.unwatch(group, member);
+        self.cancel_session_timer(group, member);
         self.cancel(Timer::Revocation { group: group.clone(), member: member.clone() });
         self.cancel(Timer::ClassicJoin { group: group.clone(), member: member.clone() });
         self.cancel(Timer::ClassicSync { group: group.clone(), member: member.clone() });

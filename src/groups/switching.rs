@@ -7,29 +7,35 @@ use vltava_protocol::error::ErrorCode;
 
 impl GroupMachine {
     /// Whether a member that is not known here may come from another cluster.
-    pub(super) fn expects_strangers(&self) -> bool {
+    pub(super) fn is_linked_to_other_cluster(&self) -> bool {
         mirrors::is_linked(&self.image)
     }
 
-    /// Tells a member from another cluster to join. After `GROUP_ID_NOT_FOUND` clients would end.
-    pub(crate) fn check_stranger(
+    /// Refuses a member that comes from a linked cluster with `UNKNOWN_MEMBER_ID`, which makes it
+    /// join again. Clients would stop after `GROUP_ID_NOT_FOUND`.
+    pub(crate) fn check_member_from_other_cluster(
         &self,
         group_id: &str,
         member_epoch: i32,
     ) -> Result<(), ErrorCode> {
-        let is_stranger =
+        let is_unknown_member =
             member_epoch > 0 && self.groups.get(group_id).is_none_or(Group::is_empty_classic);
-        if is_stranger && self.expects_strangers() {
+        if is_unknown_member && self.is_linked_to_other_cluster() {
             Err(ErrorCode::UnknownMemberId)
         } else {
             Ok(())
         }
     }
 
-    /// Removes the members that a switch has sent away, so that the sync can write their groups' offsets.
+    /// Removes all members if a switch has sent the clients to another cluster. The link's offset
+    /// sync can then write the offsets of their groups.
     pub(super) fn dismiss_moved_members(&mut self, step: &mut Step) {
-        for group_id in switches::moved(&self.image).map(|_| self.group_ids()).unwrap_or_default() {
-            // The others leave at the end of their sessions.
+        if switches::moved(&self.image).is_none() {
+            return;
+        }
+
+        for group_id in self.group_ids() {
+            // Once the batch is full, the remaining members leave when their sessions time out.
             if !step.is_full() {
                 self.expire_sessions(&group_id, step);
             }

@@ -13,7 +13,7 @@ use crate::classic::{ClassicGroup, State};
 use crate::history;
 use crate::machine::{Group, GroupMachine, Timer};
 use crate::records;
-use crate::request::{GroupReply, nobody_left};
+use crate::request::{GroupReply, all_members_unknown};
 use crate::step::Step;
 use vltava_coordinator::Ticket;
 use vltava_protocol::error::ErrorCode;
@@ -23,8 +23,13 @@ use vltava_protocol::wire::messages::leave_group::{
 };
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-/// A member that waits in SyncGroup: its request id, member id, session timeout, and assignment.
-type Waiting = (Ticket, Arc<str>, Millis, Bytes);
+/// A member that waits in SyncGroup.
+struct WaitingMember {
+    ticket: Ticket,
+    id: Arc<str>,
+    session_ms: Millis,
+    assignment: Bytes,
+}
 
 impl GroupMachine {
     pub(super) fn sync(&mut self, ticket: Ticket, request: SyncGroupRequest, step: &mut Step) {
@@ -38,6 +43,7 @@ impl GroupMachine {
             }
             _ => {}
         }
+
         match self.classic(&request.group_id) {
             Some(group) if group.state != State::Empty => group.sync(ticket, request, step),
             _ => step.refuse_sync(ticket, ErrorCode::UnknownMemberId),
@@ -58,22 +64,24 @@ impl GroupMachine {
         }
         match self.classic(&request.group_id) {
             Some(group) => group.leave(request, step),
-            None => nobody_left(request),
+            None => all_members_unknown(request),
         }
     }
 }
 
 impl ClassicGroup {
-    /// A member fetches its assignment. The leader's request has the assignments of all members.
+    /// Handles SyncGroup, by which a member fetches its assignment. While the rebalance completes,
+    /// members wait for the leader, whose request has the assignments of all members.
     pub(super) fn sync(&mut self, ticket: Ticket, request: SyncGroupRequest, step: &mut Step) {
         if let Err(code) = self.check_sync(&request) {
             return step.refuse_sync(ticket, code);
         }
+
         match self.state {
             State::Empty => step.refuse_sync(ticket, ErrorCode::UnknownMemberId),
             State::PreparingRebalance => step.refuse_sync(ticket, ErrorCode::RebalanceInProgress),
             State::CompletingRebalance => {
-                self.has_synced(&request.member_id, step);
+                self.mark_synced(&request.member_id, step);
                 let member = self
                     .members
                     .get_mut(request.member_id.as_str())
@@ -91,7 +99,7 @@ impl ClassicGroup {
                 self.rebalance_because("the leader's assignments have changed", step);
             }
             State::Stable => {
-                self.has_synced(&request.member_id, step);
+                self.mark_synced(&request.member_id, step);
                 let assignment = self
                     .members
                     .get(request.member_id.as_str())
@@ -111,15 +119,17 @@ impl ClassicGroup {
         {
             return false;
         }
-        let shares: HashMap<&str, &Bytes> = request
+
+        let assignments: HashMap<&str, &Bytes> = request
             .assignments
             .iter()
-            .map(|share| (share.member_id.as_str(), &share.assignment))
+            .map(|sent| (sent.member_id.as_str(), &sent.assignment))
             .collect();
-        let none = Bytes::new();
-        self.members
-            .values()
-            .any(|member| **shares.get(member.id.as_ref()).unwrap_or(&&none) != member.assignment)
+        // A member that is left out gets an empty assignment.
+        self.members.values().any(|member| match assignments.get(member.id.as_ref()) {
+            Some(assignment) => **assignment != member.assignment,
+            None => !member.assignment.is_empty(),
+        })
     }
 
     fn check_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
@@ -129,6 +139,7 @@ impl ClassicGroup {
             (Some(asked), Some(ours)) => asked != ours,
             _ => false,
         };
+
         if request.generation_id != self.generation {
             Err(ErrorCode::IllegalGeneration)
         } else if differs(&request.protocol_type, &self.protocol_type)
@@ -140,7 +151,7 @@ impl ClassicGroup {
         }
     }
 
-    fn has_synced(&mut self, member_id: &str, step: &mut Step) {
+    fn mark_synced(&mut self, member_id: &str, step: &mut Step) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
             step.cancel(Timer::Sync(self.id.clone()));
@@ -150,29 +161,32 @@ impl ClassicGroup {
     /// Stores the leader's assignments, and answers all waiting members once the record is committed.
     fn assign(&mut self, request: SyncGroupRequest, step: &mut Step) {
         info!(group = %self.id, generation = self.generation, members = self.members.len(), "assignments received");
-        let mut shares: HashMap<String, Bytes> = request
+        let mut assignments: HashMap<String, Bytes> = request
             .assignments
             .into_iter()
-            .map(|share| (share.member_id, Bytes::copy_from_slice(&share.assignment)))
+            .map(|sent| (sent.member_id, Bytes::copy_from_slice(&sent.assignment)))
             .collect();
+
         let mut waiting = Vec::new();
         for member in self.members.values_mut() {
             // A member without an assignment stays a member. Assignments for unknown members are ignored.
-            member.assignment = shares.remove(member.id.as_ref()).unwrap_or_default();
+            member.assignment = assignments.remove(member.id.as_ref()).unwrap_or_default();
             if let Some(ticket) = member.syncing.take() {
-                waiting.push((
+                waiting.push(WaitingMember {
                     ticket,
-                    member.id.clone(),
-                    member.session_ms(),
-                    member.assignment.clone(),
-                ));
+                    id: member.id.clone(),
+                    session_ms: member.session_ms(),
+                    assignment: member.assignment.clone(),
+                });
             }
         }
+
         // The group is written now that it is stable: a new shard loads only stable and empty groups.
         let record = records::group(self);
         if !step.has_room_for(&record) {
-            return self.unassign(waiting, step);
+            return self.reject_assignments(waiting, step);
         }
+
         step.record(record);
         self.transition(State::Stable, step.now);
         step.metrics.completed_rebalances.add(1);
@@ -181,23 +195,24 @@ impl ClassicGroup {
             "{}: a SyncGroup is still unanswered",
             self.id
         );
-        for (ticket, member, session_ms, assignment) in waiting {
-            let reply = self.sync_reply(assignment);
-            step.reply(ticket, reply);
+
+        for member in waiting {
+            let reply = self.sync_reply(member.assignment);
+            step.reply(member.ticket, reply);
             // The session timer was not extended while the member waited.
-            step.watch(&self.id, &member, session_ms);
+            step.set_session_timer(&self.id, &member.id, member.session_ms);
         }
     }
 
     /// Handles assignments too large for one batch: as in Kafka, no member gets any, and all must rejoin.
-    fn unassign(&mut self, waiting: Vec<Waiting>, step: &mut Step) {
+    fn reject_assignments(&mut self, waiting: Vec<WaitingMember>, step: &mut Step) {
         warn!(group = %self.id, generation = self.generation, "the group's assignments do not fit into a record batch; all members must rejoin");
         for member in self.members.values_mut() {
             member.assignment.clear();
         }
-        for (ticket, member, session_ms, _) in waiting {
-            step.refuse_sync(ticket, ErrorCode::UnknownServerError);
-            step.watch(&self.id, &member, session_ms);
+        for member in waiting {
+            step.refuse_sync(member.ticket, ErrorCode::UnknownServerError);
+            step.set_session_timer(&self.id, &member.id, member.session_ms);
         }
         self.rebalance_because("the assignments are too large", step);
     }
@@ -225,14 +240,15 @@ impl ClassicGroup {
         self.prepare_rebalance("members have not synced in time", step);
     }
 
-    /// A member has sent no heartbeat within its session timeout.
+    /// Removes a member that has sent no heartbeat within its session timeout, or a member id that
+    /// was handed out and never used.
     pub(super) fn session_ended(&mut self, member_id: &str, step: &mut Step) {
         if self.pending_joins.contains(member_id) {
             self.remove(member_id);
         } else {
-            match self.members.get(member_id) {
-                Some(member) if !member.is_exempt_from_heartbeats() => {}
-                _ => return,
+            let Some(member) = self.members.get(member_id) else { return };
+            if member.is_exempt_from_heartbeats() {
+                return;
             }
             info!(group = %self.id, member = member_id, "a member's session has timed out");
             self.dismiss(member_id, history::SILENT, step);
@@ -240,6 +256,7 @@ impl ClassicGroup {
                 return self.rebalance_or_complete("a member's session has timed out", step);
             }
         }
+
         // The rebalance may have been waiting only for this member.
         if self.state == State::PreparingRebalance && self.has_all_joined() {
             self.complete_join(step);
@@ -249,11 +266,13 @@ impl ClassicGroup {
     /// Removes all members, also those that wait in a rebalance and have no session to time out.
     pub(super) fn end_all_sessions(&mut self, step: &mut Step) {
         let members: Vec<_> = self.members.keys().cloned().collect();
-        members.iter().for_each(|member| self.dismiss(member, history::EXPELLED, step));
+        for member in &members {
+            self.dismiss(member, history::EXPELLED, step);
+        }
         self.rebalance_or_complete("the members' sessions have expired", step);
     }
 
-    /// Members leave, or are removed by their instance ids.
+    /// Handles LeaveGroup: removes the listed members, and rebalances if any was removed.
     pub(super) fn leave(
         &mut self,
         request: &LeaveGroupRequest,
@@ -262,7 +281,7 @@ impl ClassicGroup {
         let mut response = LeaveGroupResponse::default();
         let mut has_left = false;
         for identity in &request.members {
-            let code = self.leave_one(identity, step).err().unwrap_or(ErrorCode::None);
+            let code = self.remove_leaving_member(identity, step).err().unwrap_or(ErrorCode::None);
             has_left |= code == ErrorCode::None;
             response.members.push(MemberResponse {
                 member_id: identity.member_id.clone(),
@@ -271,13 +290,20 @@ impl ClassicGroup {
                 ..MemberResponse::default()
             });
         }
+
         if has_left && self.state != State::Empty {
             self.rebalance_or_complete("members have left", step);
         }
         response
     }
 
-    fn leave_one(&mut self, identity: &MemberIdentity, step: &mut Step) -> Result<(), ErrorCode> {
+    /// Removes one member of a LeaveGroup request. Without a member id, it is found by its instance
+    /// id.
+    fn remove_leaving_member(
+        &mut self,
+        identity: &MemberIdentity,
+        step: &mut Step,
+    ) -> Result<(), ErrorCode> {
         let instance_id = identity.group_instance_id.as_deref();
         let member_id: Arc<str> = if identity.member_id.is_empty() {
             let named = instance_id.and_then(|instance| self.instances.get(instance));
@@ -285,12 +311,13 @@ impl ClassicGroup {
         } else if let Some(pending) = self.pending_joins.get(identity.member_id.as_str()).cloned() {
             // The client has never joined with this id, so no rebalance depends on it.
             self.remove(&pending);
-            step.unwatch(&self.id, &pending);
+            step.cancel_session_timer(&self.id, &pending);
             return Ok(());
         } else {
             self.check_member(&identity.member_id, instance_id)?;
             identity.member_id.as_str().into()
         };
+
         let reason = identity.reason.as_deref().unwrap_or("not provided");
         info!(group = %self.id, member = %member_id, reason, "a member leaves the group");
         self.dismiss(

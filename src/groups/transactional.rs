@@ -22,7 +22,8 @@ impl GroupMachine {
     pub(super) fn commit_in_transaction(
         &mut self,
         ticket: Ticket,
-        (request, version): (&TxnOffsetCommitRequest, i16),
+        request: &TxnOffsetCommitRequest,
+        version: i16,
         verification_guard: VerificationGuard,
         step: &mut Step,
     ) {
@@ -30,6 +31,7 @@ impl GroupMachine {
             Ok(()) => write_offsets(&request.group_id, request, None, step),
             Err(code) => request.refused(code),
         };
+
         let producer_id = request.producer_id;
         let producer_epoch = request.producer_epoch;
         step.out.transaction =
@@ -37,6 +39,8 @@ impl GroupMachine {
         step.reply(ticket, GroupReply::CommitInTransaction(response));
     }
 
+    /// Checks that the producer may commit offsets for the group, by the rules of the group's
+    /// protocol.
     fn check_commit_in_transaction(
         &self,
         request: &TxnOffsetCommitRequest,
@@ -44,14 +48,11 @@ impl GroupMachine {
     ) -> Result<(), ErrorCode> {
         // Older clients know neither GROUP_ID_NOT_FOUND nor STALE_MEMBER_EPOCH.
         let for_version = |code| if version < 6 { ErrorCode::IllegalGeneration } else { code };
-        let stale = |code| match code {
-            ErrorCode::StaleMemberEpoch => for_version(code),
-            code => code,
-        };
         let generation = request.generation_id_or_member_epoch;
         if !records::is_writable(&request.group_id) {
             return Err(ErrorCode::InvalidGroupId);
         }
+
         match self.groups.get(request.group_id.as_str()) {
             Some(Group::Classic(group)) => group.check_commit_in_transaction(
                 &request.member_id,
@@ -59,15 +60,21 @@ impl GroupMachine {
                 generation,
             ),
             Some(group) => {
-                let by = Committer {
+                let committer = Committer {
                     member_id: &request.member_id,
                     instance_id: request.group_instance_id.as_deref(),
                     epoch: generation,
                     version: None,
                 };
-                self.check_modern_commit(group, by, request).map_err(stale)
+                self.check_modern_commit(group, committer, request).map_err(|code| match code {
+                    ErrorCode::StaleMemberEpoch => for_version(code),
+                    code => code,
+                })
             }
-            None if generation >= 0 && self.expects_strangers() => Err(ErrorCode::UnknownMemberId),
+            // A member that comes from a linked cluster must join here first.
+            None if generation >= 0 && self.is_linked_to_other_cluster() => {
+                Err(ErrorCode::UnknownMemberId)
+            }
             None if generation >= 0 => Err(for_version(ErrorCode::GroupIdNotFound)),
             None => Ok(()),
         }
@@ -77,5 +84,7 @@ impl GroupMachine {
 /// Puts the error into `reply` after a failed append: none of the offsets is kept.
 pub(super) fn append_refused(reply: &mut GroupReply, code: ErrorCode) {
     let GroupReply::CommitInTransaction(response) = reply else { return };
-    response.codes().for_each(|known| *known = coordinator_code(code).code());
+    for error_code in response.codes() {
+        *error_code = coordinator_code(code).code();
+    }
 }

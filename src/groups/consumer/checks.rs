@@ -5,9 +5,7 @@ use crate::modern::checks::{Sender, invalid};
 use crate::modern::member::{LEAVING, LEFT_TEMPORARILY};
 use crate::settings::ConsumerSettings;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::wire::messages::consumer_group_heartbeat::{
-    ConsumerGroupHeartbeatRequest, TopicPartitions,
-};
+use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
 pub(super) fn sender(request: &ConsumerGroupHeartbeatRequest) -> Sender<'_> {
     Sender {
@@ -18,6 +16,8 @@ pub(super) fn sender(request: &ConsumerGroupHeartbeatRequest) -> Sender<'_> {
     }
 }
 
+/// Checks the fields of a heartbeat, without looking at the group. A joining member (epoch 0) must
+/// send its whole subscription, and own no partitions.
 pub(super) fn check(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,
@@ -27,6 +27,7 @@ pub(super) fn check(
     // In version 0 the coordinator chooses the member id. Since version 1 the client does (KIP-1082).
     let needs_member_id = version >= 1 || epoch > 0 || epoch == LEAVING;
     sender(request).check(needs_member_id, request.rack_id.as_deref())?;
+
     if epoch == 0 {
         if request.rebalance_timeout_ms == -1 {
             return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
@@ -44,6 +45,7 @@ pub(super) fn check(
     } else if epoch < LEFT_TEMPORARILY {
         return Err(invalid("MemberEpoch is invalid."));
     }
+
     let names = settings.assignor_names();
     match &request.server_assignor {
         Some(name) if !names.contains(&name.as_str()) => Err(ApiError::new(
@@ -59,9 +61,10 @@ pub(super) fn check(
 
 /// Whether the request reports the member's partitions, and all of them are `assigned`.
 pub(super) fn claims_only(request: &ConsumerGroupHeartbeatRequest, assigned: &Owned) -> bool {
-    let is_assigned = |topic: &TopicPartitions| {
-        let known = assigned.get(&topic.topic_id);
-        known.is_some_and(|known| topic.partitions.iter().all(|id| known.contains_key(id)))
-    };
-    request.topic_partitions.as_ref().is_some_and(|owned| owned.iter().all(is_assigned))
+    let Some(reported) = &request.topic_partitions else { return false };
+    reported.iter().all(|topic| {
+        assigned
+            .get(&topic.topic_id)
+            .is_some_and(|partitions| topic.partitions.iter().all(|id| partitions.contains_key(id)))
+    })
 }

@@ -16,7 +16,7 @@ use super::protocol::ConsumerGroup;
 use crate::classic::CONSUMER;
 use crate::history;
 use crate::machine::{Group, GroupMachine, Timer};
-use crate::member::{keep, rebalance_timeout_ms};
+use crate::member::{copy_protocols, rebalance_timeout_ms};
 use crate::modern::group::State;
 use crate::modern::member::MemberState;
 use crate::request::{GroupReply, RequestContext};
@@ -30,6 +30,7 @@ use vltava_protocol::wire::messages::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
 };
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription;
 
 impl GroupMachine {
     /// Handles a classic JoinGroup request for a consumer group.
@@ -42,15 +43,17 @@ impl GroupMachine {
     ) {
         let random_id = self.random_uuid();
         let image = self.image.clone();
-        let settings = step.settings.consumer.of_group(&image, &request.group_id);
+        let settings = step.settings.consumer.with_group_overrides(&image, &request.group_id);
         let inputs = Inputs { image: &image, settings };
         let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
             return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownMemberId);
         };
-        let epoch = group.epochs.group;
+
+        let epoch_before = group.epochs.group;
         match group.join_classic(request, context, &random_id, inputs, step) {
             Ok(response) => {
-                let is_settled = group.epochs.group == epoch && group.state() == State::Stable;
+                let is_settled =
+                    group.epochs.group == epoch_before && group.state() == State::Stable;
                 step.reply(ticket, GroupReply::Join(response));
                 // Try a downgrade: the new member may have replaced the last consumer-protocol member.
                 self.downgrade_without(&request.group_id, &[], is_settled, step);
@@ -74,13 +77,20 @@ impl GroupMachine {
             Ok(member) => member,
             Err(code) => return step.refuse_sync(ticket, code),
         };
-        let spoken = member.profile.classic.clone();
-        let metadata = spoken.as_ref().and_then(|spoken| spoken.protocols.first());
-        let metadata = metadata.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
-        let target = classic_protocol::target_of(&member.current.assigned);
+
+        // The assignment is encoded in the same version as the member's subscription.
+        let metadata = member
+            .profile
+            .classic
+            .as_ref()
+            .and_then(|classic| classic.protocols.first())
+            .map(|(_, metadata)| metadata.clone())
+            .unwrap_or_default();
+        let target = classic_protocol::without_epochs(&member.current.assigned);
         let assignment = classic_protocol::write_assignment(&target, &metadata, &image);
+
         step.cancel(Timer::ClassicSync { group: group.id.clone(), member: member.id.clone() });
-        step.watch(&group.id, &member.id, session_ms(&member));
+        step.set_session_timer(&group.id, &member.id, session_ms(&member));
         let response = SyncGroupResponse {
             protocol_type: request.protocol_type.clone(),
             protocol_name: request.protocol_name.clone(),
@@ -90,13 +100,14 @@ impl GroupMachine {
         step.reply(ticket, GroupReply::Sync(response));
     }
 
-    /// A heartbeat of a classic member in a consumer group.
-    pub(crate) fn beat_consumer_group(
+    /// Handles the Heartbeat of a classic member of a consumer group. Answers
+    /// `REBALANCE_IN_PROGRESS` if rejoining would bring the member closer to its target assignment.
+    pub(crate) fn classic_heartbeat_in_consumer_group(
         &mut self,
         request: &HeartbeatRequest,
         step: &mut Step,
     ) -> Result<(), ErrorCode> {
-        let settings = step.settings.consumer.of_group(&self.image, &request.group_id);
+        let settings = step.settings.consumer.with_group_overrides(&self.image, &request.group_id);
         let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
             return Err(ErrorCode::UnknownMemberId);
         };
@@ -105,7 +116,9 @@ impl GroupMachine {
         if member.current.epoch != request.generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
-        step.watch(&group.id, &member.id, session_ms(&member));
+
+        step.set_session_timer(&group.id, &member.id, session_ms(&member));
+
         // Rejoining is useless until a new assignment is possible, and a client consumes nothing while it rejoins.
         let must_rejoin = member.current.epoch < group.epochs.assignment
             || group.can_assign(settings, step.now)
@@ -123,8 +136,8 @@ impl GroupMachine {
         Ok(())
     }
 
-    /// Removes members of either protocol. All are removed in one step, and duplicates are ignored, so that the others
-    /// see one change.
+    /// Handles LeaveGroup for a consumer group, and removes members of either protocol. They are
+    /// removed together, so that the remaining members see only one change.
     pub(crate) fn leave_consumer_group(
         &mut self,
         request: &LeaveGroupRequest,
@@ -134,24 +147,26 @@ impl GroupMachine {
         let mut response = LeaveGroupResponse::default();
         let mut gone: Vec<Arc<str>> = Vec::new();
         for identity in &request.members {
-            let found = match self.groups.get(group_id.as_str()) {
-                Some(Group::Consumer(group)) => group.leaver(identity),
+            let leaving = match self.groups.get(group_id.as_str()) {
+                Some(Group::Consumer(group)) => group.find_leaving_member(identity),
                 _ => Err(ErrorCode::UnknownMemberId),
             };
             response.members.push(MemberResponse {
                 member_id: identity.member_id.clone(),
                 group_instance_id: identity.group_instance_id.clone(),
-                error_code: found.as_ref().err().map_or(0, |code| code.code()),
+                error_code: leaving.as_ref().err().map_or(0, |code| code.code()),
                 ..MemberResponse::default()
             });
-            if let Ok(member_id) = found {
+
+            if let Ok(member_id) = leaving {
                 let reason = identity.reason.as_deref().unwrap_or("not provided");
                 info!(group = %group_id, member = %member_id, reason, "a member leaves the group");
-                let deed = history::with_reason(history::LEFT, identity.reason.as_deref());
-                self.tell(group_id, std::slice::from_ref(&member_id), &deed, step);
+                let action = history::with_reason(history::LEFT, identity.reason.as_deref());
+                self.record_member_event(group_id, std::slice::from_ref(&member_id), &action, step);
                 gone.push(member_id);
             }
         }
+
         gone.sort_unstable();
         gone.dedup();
         self.fence(group_id, &gone, step);
@@ -160,10 +175,11 @@ impl GroupMachine {
 }
 
 fn session_ms(member: &Member) -> Millis {
-    member.profile.classic.as_ref().map_or(0, |spoken| Millis::from(spoken.session_timeout_ms))
+    member.profile.classic.as_ref().map_or(0, |classic| Millis::from(classic.session_timeout_ms))
 }
 
 impl ConsumerGroup {
+    /// Finds the sender of a classic request. Members of the consumer protocol count as unknown.
     fn classic_member(
         &self,
         member_id: &str,
@@ -172,16 +188,17 @@ impl ConsumerGroup {
         let member = match instance_id {
             None => self.members.get(member_id),
             Some(instance) => match self.static_member(instance) {
-                Some(known) if known.id.as_ref() != member_id => {
+                Some(holder) if holder.id.as_ref() != member_id => {
                     return Err(ErrorCode::FencedInstanceId);
                 }
-                known => known,
+                holder => holder,
             },
         };
         member.filter(|member| member.is_classic()).ok_or(ErrorCode::UnknownMemberId)
     }
 
-    fn leaver(&self, identity: &MemberIdentity) -> Result<Arc<str>, ErrorCode> {
+    /// The id of the member that an entry of LeaveGroup names.
+    fn find_leaving_member(&self, identity: &MemberIdentity) -> Result<Arc<str>, ErrorCode> {
         let member_id = identity.member_id.as_str();
         let member = match identity.group_instance_id.as_deref() {
             None => self.members.get(member_id),
@@ -193,27 +210,29 @@ impl ConsumerGroup {
         if is_named && id.as_ref() != member_id { Err(ErrorCode::FencedInstanceId) } else { Ok(id) }
     }
 
-    /// Whether all partitions that the member waits for still belong to others.
+    /// Whether a partition that the member waits for still belongs to another member.
     fn waits_for_others(&self, member: &Member) -> bool {
-        let has = |topic, partition| {
-            member.current.assigned.get(topic).is_some_and(|held| held.contains_key(partition))
-        };
-        self.target(&member.id).is_some_and(|target| {
-            target.iter().any(|(topic, partitions)| {
-                partitions.iter().any(|id| !has(topic, id) && self.is_owned(*topic, *id))
+        let Some(target) = self.target(&member.id) else { return false };
+        target.iter().any(|(topic, partitions)| {
+            let assigned = member.current.assigned.get(topic);
+            partitions.iter().any(|id| {
+                let is_assigned = assigned.is_some_and(|assigned| assigned.contains_key(id));
+                !is_assigned && self.is_owned(*topic, *id)
             })
         })
     }
 
     /// Starts the time limit for rejoining. Repeated calls do not extend it.
     fn expect_rejoin(&mut self, member: &Member, step: &mut Step) {
-        if self.volatile.called.insert(member.id.clone()) {
+        if self.volatile.told_to_rejoin.insert(member.id.clone()) {
             let after_ms = Millis::from(member.profile.rebalance_timeout_ms);
             let timer = Timer::ClassicJoin { group: self.id.clone(), member: member.id.clone() };
-            step.wake(timer, after_ms);
+            step.set_timer(timer, after_ms);
         }
     }
 
+    /// Checks a SyncGroup request, and returns a copy of its sender. If a newer target assignment
+    /// exists, the member is told to rejoin instead.
     fn check_sync(
         &mut self,
         request: &SyncGroupRequest,
@@ -224,14 +243,16 @@ impl ConsumerGroup {
         if member.current.epoch != request.generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let spoken = member.profile.classic.as_ref();
-        let protocol = spoken.and_then(|spoken| spoken.protocols.first()).map(|(name, _)| name);
+
+        let classic = member.profile.classic.as_ref();
+        let protocol = classic.and_then(|classic| classic.protocols.first()).map(|(name, _)| name);
         let is_other_type = request.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER);
         let is_other_name =
             request.protocol_name.as_ref().is_some_and(|name| Some(name) != protocol);
         if is_other_type || is_other_name {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         // A member that must revoke partitions has to get its assignment first, to learn which to revoke.
         if self.epochs.assignment > member.current.epoch
             && member.current.state != MemberState::Unrevoked
@@ -244,10 +265,9 @@ impl ConsumerGroup {
 
     /// Whether the classic members would still share a protocol if the sender of `request` joined.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
-        let spoken = || self.members.values().filter_map(|m| m.profile.classic.as_ref());
         let mut common: HashSet<&str> =
             request.protocols.iter().map(|protocol| protocol.name.as_str()).collect();
-        for classic in spoken() {
+        for classic in self.members.values().filter_map(|member| member.profile.classic.as_ref()) {
             let names: HashSet<&str> =
                 classic.protocols.iter().map(|(name, _)| name.as_str()).collect();
             common.retain(|name| names.contains(name));
@@ -255,6 +275,11 @@ impl ConsumerGroup {
         request.protocol_type == CONSUMER && !common.is_empty()
     }
 
+    /// Handles the JoinGroup of a classic member with the same steps as a heartbeat: stores its
+    /// subscription, computes the target assignment if due, and moves the member towards it.
+    ///
+    /// A client without a member id gets `random_id`. An error comes with the member id for the
+    /// response, which is empty except for `MEMBER_ID_REQUIRED`.
     fn join_classic(
         &mut self,
         request: &JoinGroupRequest,
@@ -266,6 +291,7 @@ impl ConsumerGroup {
         let is_unnamed = request.member_id.is_empty();
         let member_id: Arc<str> = if is_unnamed { random_id } else { &request.member_id }.into();
         let refuse = |code| (code, String::new());
+
         if inputs.settings.migration.is_disabled() {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
@@ -278,35 +304,44 @@ impl ConsumerGroup {
         if is_unnamed && context.version >= 4 && instance_id.is_none() {
             return Err((ErrorCode::MemberIdRequired, member_id.as_ref().into()));
         }
+
         let first = request.protocols.first().map(|protocol| protocol.metadata.clone());
-        let wanted = classic_protocol::subscription(&first.unwrap_or_default())
+        let sent_subscription = classic_protocol::subscription(&first.unwrap_or_default())
             .map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
-        let replaced = match instance_id.map(|instance| (instance, self.static_member(instance))) {
-            Some((_, Some(old))) if is_unnamed => Some(old.id.clone()),
-            Some((_, None)) if !is_unnamed => return Err(refuse(ErrorCode::UnknownMemberId)),
-            Some((_, Some(old))) if old.id != member_id => {
-                return Err(refuse(ErrorCode::FencedInstanceId));
+
+        // A static member that returns without a member id takes over from its earlier id.
+        if let Some(instance) = instance_id {
+            match self.static_member(instance) {
+                Some(old) if is_unnamed => {
+                    let old_id = old.id.clone();
+                    self.replace_member(&old_id, &member_id, step);
+                }
+                Some(old) if old.id != member_id => {
+                    return Err(refuse(ErrorCode::FencedInstanceId));
+                }
+                None if !is_unnamed => return Err(refuse(ErrorCode::UnknownMemberId)),
+                _ => {}
             }
-            _ => None,
-        };
-        if let Some(old) = replaced {
-            self.replace_member(&old, &member_id, step);
         }
+
         let before = self.member_or_new(&member_id);
-        let subscription = updated_subscription(&before.profile, request, context, &wanted);
+        let subscription =
+            updated_subscription(&before.profile, request, context, &sent_subscription);
         // This member has no regular expression, but those of other members may be due for a refresh.
-        let changed = self.resubscribe(&before, subscription, &context.filter, inputs, step);
+        let has_changed = self.resubscribe(&before, subscription, &context.filter, inputs, step);
         self.assign_if_due(inputs, step);
-        let owned = classic_protocol::owned(&wanted, inputs.image);
-        self.reconcile(&member_id, changed, Some(&owned), inputs, step)
+        let owned = classic_protocol::owned(&sent_subscription, inputs.image);
+        self.reconcile(&member_id, has_changed, Some(&owned), inputs, step)
             .map_err(|error| refuse(error.code))?;
-        self.volatile.called.remove(&member_id);
+
+        self.volatile.told_to_rejoin.remove(&member_id);
         step.cancel(Timer::ClassicJoin { group: self.id.clone(), member: member_id.clone() });
-        step.watch(&self.id, &member_id, Millis::from(request.session_timeout_ms));
+        step.set_session_timer(&self.id, &member_id, Millis::from(request.session_timeout_ms));
         // Limit the wait for the member's SyncGroup: others may be waiting for partitions that it revokes then.
         let sync = Timer::ClassicSync { group: self.id.clone(), member: member_id.clone() };
         let timeout_ms = rebalance_timeout_ms(request, context.version);
-        step.wake(sync, Millis::from(timeout_ms));
+        step.set_timer(sync, Millis::from(timeout_ms));
+
         Ok(JoinGroupResponse {
             member_id: member_id.as_ref().into(),
             generation_id: self.members.get(&member_id).map_or(-1, |member| member.current.epoch),
@@ -317,22 +352,24 @@ impl ConsumerGroup {
     }
 }
 
+/// A classic member's subscription after its JoinGroup. `sent` is decoded from the request's
+/// metadata.
 fn updated_subscription(
     before: &Subscription,
     request: &JoinGroupRequest,
     context: &RequestContext,
-    wanted: &vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription,
+    sent: &ConsumerProtocolSubscription,
 ) -> Subscription {
-    let protocols = keep(&request.protocols).into_iter();
+    let protocols = copy_protocols(&request.protocols).into_iter();
     let mut subscription = before.clone();
     if let Some(instance) = &request.group_instance_id {
         subscription.instance_id = Some(instance.as_str().into());
     }
-    if wanted.rack_id.is_some() {
-        subscription.rack_id.clone_from(&wanted.rack_id);
+    if sent.rack_id.is_some() {
+        subscription.rack_id.clone_from(&sent.rack_id);
     }
     subscription.rebalance_timeout_ms = rebalance_timeout_ms(request, context.version);
-    subscription.topics = wanted.topics.iter().cloned().collect();
+    subscription.topics = sent.topics.iter().cloned().collect();
     // Classic members subscribe only by name. A static member may have replaced one with an expression.
     subscription.regex.clear();
     subscription.client_id.clone_from(&context.client_id);

@@ -18,30 +18,31 @@ use vltava_protocol::wire::stored::consumer_protocol::{
 };
 
 /// The newest known version. Later versions are read like this one.
-const NEWEST: i16 = 3;
+const NEWEST_VERSION: i16 = 3;
 
-fn version(reader: &mut Reader) -> Result<i16, DecodeError> {
-    Ok(reader.i16()?.clamp(0, NEWEST))
+fn read_version(reader: &mut Reader) -> Result<i16, DecodeError> {
+    Ok(reader.i16()?.clamp(0, NEWEST_VERSION))
 }
 
-/// A member's subscription.
+/// Decodes the subscription in a classic member's metadata.
 pub(super) fn subscription(metadata: &Bytes) -> Result<ConsumerProtocolSubscription, DecodeError> {
     let mut reader = Reader::new(metadata.clone());
-    let version = version(&mut reader)?;
+    let version = read_version(&mut reader)?;
     ConsumerProtocolSubscription::decode(&mut reader, version)
 }
 
-/// A member's assignment; empty if it has never fetched one.
+/// Decodes a classic member's assignment; empty if it has never fetched one.
 pub(super) fn assignment(bytes: &Bytes) -> Result<ConsumerProtocolAssignment, DecodeError> {
     if bytes.is_empty() {
         return Ok(ConsumerProtocolAssignment::default());
     }
     let mut reader = Reader::new(bytes.clone());
-    let version = version(&mut reader)?;
+    let version = read_version(&mut reader)?;
     ConsumerProtocolAssignment::decode(&mut reader, version)
 }
 
-/// The partitions of an assignment, without deleted topics, as of an epoch.
+/// Converts an assignment to partitions by topic id, each owned since `epoch`. Deleted topics are
+/// left out.
 pub(super) fn assigned(assignment: ConsumerProtocolAssignment, epoch: i32, image: &Image) -> Owned {
     let mut owned = Owned::new();
     for topic in assignment.assigned_partitions {
@@ -57,32 +58,35 @@ pub(super) fn owned(
     subscription: &ConsumerProtocolSubscription,
     image: &Image,
 ) -> Vec<TopicPartitions> {
-    let topic = |topic: &TopicPartition| {
-        Some(TopicPartitions {
-            topic_id: image.topics.id(&topic.topic)?,
-            partitions: topic.partitions.clone(),
-            ..TopicPartitions::default()
+    subscription
+        .owned_partitions
+        .iter()
+        .filter_map(|topic| {
+            Some(TopicPartitions {
+                topic_id: image.topics.id(&topic.topic)?,
+                partitions: topic.partitions.clone(),
+                ..TopicPartitions::default()
+            })
         })
-    };
-    subscription.owned_partitions.iter().filter_map(topic).collect()
+        .collect()
 }
 
 /// Encodes an assignment, in the version of the member's metadata.
 pub(super) fn write_assignment(target: &Target, metadata: &Bytes, image: &Image) -> Bytes {
-    let version = version(&mut Reader::new(metadata.clone())).unwrap_or(0);
-    let topic =
-        |(id, partitions): (&vltava_protocol::types::TopicId, &std::collections::BTreeSet<i32>)| {
-            let name = image.topics.name(*id)?;
-            Some(TopicPartition {
-                topic: name.as_ref().into(),
-                partitions: partitions.iter().copied().collect(),
-                ..TopicPartition::default()
-            })
-        };
+    let version = read_version(&mut Reader::new(metadata.clone())).unwrap_or(0);
+    let topics = target.iter().filter_map(|(id, partitions)| {
+        let name = image.topics.name(*id)?;
+        Some(TopicPartition {
+            topic: name.as_ref().into(),
+            partitions: partitions.iter().copied().collect(),
+            ..TopicPartition::default()
+        })
+    });
     let assignment = ConsumerProtocolAssignment {
-        assigned_partitions: target.iter().filter_map(topic).collect(),
+        assigned_partitions: topics.collect(),
         ..ConsumerProtocolAssignment::default()
     };
+
     let mut writer = Writer::new();
     writer.i16(version);
     assignment.encode(&mut writer, version).expect("topic names are short enough to encode");
@@ -90,6 +94,6 @@ pub(super) fn write_assignment(target: &Target, metadata: &Bytes, image: &Image)
 }
 
 /// The partitions without their epochs.
-pub(super) fn target_of(owned: &Owned) -> Target {
+pub(super) fn without_epochs(owned: &Owned) -> Target {
     owned.iter().map(|(topic, ids)| (*topic, ids.keys().copied().collect())).collect_map()
 }

@@ -13,7 +13,9 @@ use super::protocol::{Consumer, ConsumerGroup};
 impl GroupMachine {
     pub(crate) fn describe_consumer(&self, group_id: &str) -> DescribedGroup {
         match self.group::<Consumer>(group_id) {
-            Ok(group) => described(group, &self.image, self.settings.consumer.assignor().name()),
+            Ok(group) => {
+                describe_group(group, &self.image, self.settings.consumer.assignor().name())
+            }
             Err(error) => DescribedGroup {
                 group_id: group_id.into(),
                 error_code: error.code.code(),
@@ -24,19 +26,24 @@ impl GroupMachine {
     }
 }
 
-fn described(group: &ConsumerGroup, image: &Image, default: &str) -> DescribedGroup {
+fn describe_group(group: &ConsumerGroup, image: &Image, default_assignor: &str) -> DescribedGroup {
     DescribedGroup {
         group_id: group.id.as_ref().into(),
         group_state: group.state().name().into(),
         group_epoch: group.epochs.group,
         assignment_epoch: group.epochs.assignment,
-        assignor_name: group.assignor_name().unwrap_or(default).into(),
-        members: group.members.values().map(|member| member_of(group, member, image)).collect(),
+        assignor_name: group.assignor_name().unwrap_or(default_assignor).into(),
+        members: group
+            .members
+            .values()
+            .map(|member| describe_member(group, member, image))
+            .collect(),
         ..DescribedGroup::default()
     }
 }
 
-fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> DescribedMember {
+/// A member's entry in the response, with its current and its target assignment.
+fn describe_member(group: &ConsumerGroup, member: &Member, image: &Image) -> DescribedMember {
     let subscription = &member.profile;
     // A partition is the member's until it confirms the revocation.
     let mut owned = member.current.assigned.clone();
@@ -50,6 +57,7 @@ fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> Described
         .into_iter()
         .flatten()
         .map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()));
+
     DescribedMember {
         member_id: member.id.as_ref().into(),
         instance_id: subscription.instance_id.as_deref().map(Into::into),
@@ -61,6 +69,7 @@ fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> Described
         subscribed_topic_regex: Some(subscription.regex.clone()),
         assignment: assignment(assigned, image),
         target_assignment: assignment(target, image),
+        // On the wire, 0 is a classic member and 1 a member of the consumer protocol.
         member_type: i8::from(!member.is_classic()),
         ..DescribedMember::default()
     }
@@ -71,7 +80,7 @@ fn assignment(
     topics: impl Iterator<Item = (TopicId, Vec<PartitionId>)>,
     image: &Image,
 ) -> Assignment {
-    let topic = |(topic_id, partitions): (TopicId, Vec<PartitionId>)| {
+    let topics = topics.filter_map(|(topic_id, partitions)| {
         let name = image.topics.name(topic_id)?;
         Some(TopicPartitions {
             topic_id,
@@ -79,6 +88,6 @@ fn assignment(
             partitions,
             ..TopicPartitions::default()
         })
-    };
-    Assignment { topic_partitions: topics.filter_map(topic).collect(), ..Assignment::default() }
+    });
+    Assignment { topic_partitions: topics.collect(), ..Assignment::default() }
 }

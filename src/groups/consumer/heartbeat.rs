@@ -2,7 +2,7 @@
 //!
 //! The request is checked completely before anything is changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::checks::{check, claims_only, sender};
@@ -25,9 +25,10 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 
-/// The time in which a member must give up a namesake. librdkafka sometimes never does, and would get its topic back
-/// only after its rebalance timeout.
-const NAMESAKE_MS: Millis = 10_000;
+/// The time in which a member must revoke a topic that `vltava undo` has replaced (a namesake).
+/// librdkafka sometimes never does, and would get the restored topic only after its rebalance
+/// timeout.
+const NAMESAKE_REVOCATION_MS: Millis = 10_000;
 
 /// A ConsumerGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +47,7 @@ pub(super) struct Inputs<'a> {
 }
 
 impl GroupMachine {
+    /// Handles ConsumerGroupHeartbeat. A negative member epoch means that the member leaves.
     pub(crate) fn consumer_heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat,
@@ -55,7 +57,7 @@ impl GroupMachine {
         let response = match check(request, heartbeat.context.version, &step.settings.consumer) {
             Err(error) => Err(error),
             Ok(()) if request.member_epoch < 0 => self.consumer_leave(request, step),
-            Ok(()) => self.consumer_stay(heartbeat, step),
+            Ok(()) => self.consumer_join_or_stay(heartbeat, step),
         };
         response.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {
             error_code: error.code.code(),
@@ -64,13 +66,15 @@ impl GroupMachine {
         })
     }
 
-    fn consumer_stay(
+    /// Handles the heartbeat of a member that joins or stays. A joining member creates the group,
+    /// or converts a classic group.
+    fn consumer_join_or_stay(
         &mut self,
         heartbeat: &ConsumerHeartbeat,
         step: &mut Step,
     ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
-        self.check_stranger(&heartbeat.request.group_id, heartbeat.request.member_epoch)?;
         let request = &heartbeat.request;
+        self.check_member_from_other_cluster(&request.group_id, request.member_epoch)?;
         // Checked first: an invalid expression must not create a group.
         if let Some(regex) = &request.subscribed_topic_regex
             && !regex.is_empty()
@@ -79,15 +83,17 @@ impl GroupMachine {
             regex::compile(regex)?;
         }
         self.ensure_consumer_group(request, step)?;
+
         let random_id =
             if request.member_id.is_empty() { self.random_uuid() } else { String::new() };
         let members_on_node = self.members_on_node(step.now);
         let image = self.image.clone();
-        let settings = step.settings.consumer.of_group(&image, &request.group_id);
+        let settings = step.settings.consumer.with_group_overrides(&image, &request.group_id);
         let idle_ms = settings.common.idle_ms(members_on_node);
         let group = self.group_mut::<Consumer>(&request.group_id)?;
         let inputs = Inputs { image: &image, settings };
         let response = group.heartbeat(heartbeat, &random_id, inputs, idle_ms, step);
+
         // If the group was created for this failed heartbeat, drop it again: it has no records yet.
         if response.is_err() && group.epochs.group == 0 && group.members.is_empty() {
             self.groups.remove(request.group_id.as_str());
@@ -96,7 +102,9 @@ impl GroupMachine {
     }
 
     fn is_new_regex(&self, group_id: &str, regex: &str) -> bool {
-        !self.group::<Consumer>(group_id).is_ok_and(|group| group.own.regexes.contains_key(regex))
+        !self
+            .group::<Consumer>(group_id)
+            .is_ok_and(|group| group.specific.regexes.contains_key(regex))
     }
 
     fn consumer_leave(
@@ -119,6 +127,11 @@ impl GroupMachine {
 }
 
 impl ConsumerGroup {
+    /// Takes a member through the steps of a heartbeat ([`crate::modern`]), and builds the
+    /// response.
+    ///
+    /// A client without a member id gets `random_id`. `idle_ms` is the heartbeat interval while
+    /// nothing changes.
     fn heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat,
@@ -131,32 +144,45 @@ impl ConsumerGroup {
         let sender = sender(request);
         self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
         let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
+
         // From here on the only possible errors make the member join again.
         let member_id: Arc<str> =
             if sender.member_id.is_empty() { random_id } else { sender.member_id }.into();
         if let Some(old) = replaced {
             self.replace_member(&old, &member_id, step);
         }
+
         let before = self.member_or_new(&member_id);
         let subscription = updated(&before.profile, request, &heartbeat.context);
-        let changed =
+        let has_subscription_changed =
             self.resubscribe(&before, subscription, &heartbeat.context.filter, inputs, step);
         self.assign_if_due(inputs, step);
-        self.reconcile(&member_id, changed, request.topic_partitions.as_deref(), inputs, step)?;
-        step.watch(&self.id, &member_id, inputs.settings.common.session_ms());
+        self.reconcile(
+            &member_id,
+            has_subscription_changed,
+            request.topic_partitions.as_deref(),
+            inputs,
+            step,
+        )?;
+        step.set_session_timer(&self.id, &member_id, inputs.settings.common.session_ms());
+
         let member = self.member(&member_id)?;
-        if step.now - self.changed_at > NAMESAKE_MS && self.keeps_namesake(member, inputs.image) {
+        if step.now - self.changed_at > NAMESAKE_REVOCATION_MS
+            && self.keeps_namesake(member, inputs.image)
+        {
             let why = "The member has not given up a topic that undo has replaced. Join again.";
             return Err(ApiError::new(ErrorCode::FencedMemberEpoch, why));
         }
+
         // A member that joins, or sends all its fields because it has lost a response, gets its whole assignment.
         // Others get it only after a change.
-        let is_full = request.member_epoch == 0
-            || (request.rebalance_timeout_ms != -1
-                && (request.subscribed_topic_names.is_some()
-                    || request.subscribed_topic_regex.is_some())
-                && request.topic_partitions.is_some());
-        let has_changed = member.current.assigned != before.current.assigned;
+        let has_subscription =
+            request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+        let has_all_fields = request.rebalance_timeout_ms != -1
+            && has_subscription
+            && request.topic_partitions.is_some();
+        let is_full_request = request.member_epoch == 0 || has_all_fields;
+        let has_assignment_changed = member.current.assigned != before.current.assigned;
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.as_ref().into()),
             member_epoch: member.current.epoch,
@@ -165,31 +191,38 @@ impl ConsumerGroup {
                 idle_ms,
                 has_changed_recently(self.changed_at, step.now),
             ),
-            assignment: (is_full || has_changed).then(|| answer(member)),
+            assignment: (is_full_request || has_assignment_changed)
+                .then(|| assignment_for_response(member)),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }
 
-    /// Whether a member must still revoke a deleted topic, and subscribes to one that has replaced a namesake.
+    /// Whether a member still has to revoke a deleted topic, while it subscribes to a topic that
+    /// `vltava undo` has restored in place of a namesake.
     fn keeps_namesake(&self, member: &Member, image: &Image) -> bool {
-        let mut subscribed = self.topics_of(&member.profile).filter_map(|it| image.topics.id(it));
-        member.current.revoking.keys().any(|id| image.topics.by_id(*id).is_none())
-            && subscribed.any(|id| undo::source(image, id).is_some_and(|it| it.namesake.is_some()))
+        let revokes_deleted_topic =
+            member.current.revoking.keys().any(|id| image.topics.by_id(*id).is_none());
+        revokes_deleted_topic
+            && self
+                .subscribed_topics(&member.profile)
+                .filter_map(|name| image.topics.id(name))
+                .any(|id| undo::source(image, id).is_some_and(|source| source.namesake.is_some()))
     }
 
     /// Moves a returning static member to its new member id, keeping its resolved regular expression.
     pub(super) fn replace_member(&mut self, old: &Arc<str>, new: &Arc<str>, step: &mut Step) {
-        let resolved = self.own.resolved.clone();
+        let resolved = self.specific.resolved.clone();
         self.replace(old, new, step, |group, out| {
             for (expression, resolved) in resolved {
-                if !group.own.resolved.contains_key(&expression) {
+                if !group.specific.resolved.contains_key(&expression) {
                     group.write_regex(expression, resolved, out);
                 }
             }
         });
     }
 
-    /// Moves a member one step towards its target assignment.
+    /// Moves a member one step towards its target assignment, and stores the result. `owned` are
+    /// the partitions that the member reports, or `None` if the request has no report.
     pub(super) fn reconcile(
         &mut self,
         member_id: &Arc<str>,
@@ -202,9 +235,10 @@ impl ConsumerGroup {
         if !has_subscription_changed && member.is_reconciled_to(self.epochs.assignment) {
             return Ok(());
         }
+
         let empty = Target::new();
         let subscribed: BTreeSet<TopicId> = self
-            .topics_of(&member.profile)
+            .subscribed_topics(&member.profile)
             .filter_map(|name| inputs.image.topics.id(name))
             .collect();
         let next = Reconciler {
@@ -223,19 +257,17 @@ impl ConsumerGroup {
             "{}: {member_id} is assigned a partition that another member owns",
             self.id
         );
+
         self.store_current(member_id, next, step);
         Ok(())
     }
 }
 
-fn answer(member: &Member) -> Assignment {
-    let topic = |(topic_id, partitions): (&TopicId, &BTreeMap<i32, i32>)| TopicPartitions {
+fn assignment_for_response(member: &Member) -> Assignment {
+    let topics = member.current.assigned.iter().map(|(topic_id, partitions)| TopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.keys().copied().collect(),
         ..TopicPartitions::default()
-    };
-    Assignment {
-        topic_partitions: member.current.assigned.iter().map(topic).collect(),
-        ..Assignment::default()
-    }
+    });
+    Assignment { topic_partitions: topics.collect(), ..Assignment::default() }
 }

@@ -32,7 +32,8 @@ use vltava_protocol::wire::messages::join_group::JoinGroupRequestProtocol;
 use vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription;
 
 impl GroupMachine {
-    /// Makes sure that there is a consumer group with this name, if that is allowed.
+    /// Makes sure that the request's group is a consumer group. A joining member creates a missing
+    /// group, replaces an empty classic group, or upgrades a classic group with members.
     pub(super) fn ensure_consumer_group(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
@@ -41,7 +42,7 @@ impl GroupMachine {
         let group_id = request.group_id.as_str();
         let is_joining = request.member_epoch == 0;
         let id: Arc<str> = group_id.into();
-        let made = match self.groups.get_mut(group_id) {
+        let group = match self.groups.get_mut(group_id) {
             Some(Group::Consumer(_)) => return Ok(()),
             None if is_joining => ConsumerGroup::new(id.clone()),
             None => return Err(not_found(format!("Consumer group {group_id} not found."))),
@@ -52,39 +53,42 @@ impl GroupMachine {
             }
             Some(Group::Classic(group)) if is_joining => {
                 check_upgrade(group, &step.settings.consumer)?;
-                let made = upgraded(group, request, &self.image, step)?;
+                let upgraded = upgrade(group, request, &self.image, step)?;
                 info!(group = group_id, "a classic group becomes a consumer group");
-                made
+                upgraded
             }
             Some(_) => return Err(other_kind(GroupKind::Consumer, group_id)),
         };
-        self.groups.insert(id, Group::Consumer(Box::new(made)));
+        self.groups.insert(id, Group::Consumer(Box::new(group)));
         Ok(())
     }
 
-    /// Downgrades the group if only classic members remain once `members`, which are sorted, are removed. Returns false
-    /// if the group stays as it is. The remaining members must rejoin, unless `is_settled`: then they already have
-    /// their target assignments.
+    /// Downgrades the group to a classic group if only classic members remain without the `leaving`
+    /// members, which must be sorted. Returns false if the group stays as it is.
+    ///
+    /// The remaining members must rejoin, unless `is_settled` says that they already have their
+    /// target assignments.
     pub(crate) fn downgrade_without(
         &mut self,
         group_id: &str,
-        members: &[Arc<str>],
+        leaving: &[Arc<str>],
         is_settled: bool,
         step: &mut Step,
     ) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return false };
         let mut others =
-            group.members.values().filter(|other| members.binary_search(&other.id).is_err());
-        let left = group.members.len().saturating_sub(members.len());
+            group.members.values().filter(|other| leaving.binary_search(&other.id).is_err());
+        let remaining = group.members.len().saturating_sub(leaving.len());
         // An empty group is not downgraded.
-        let is_possible = left > 0
+        let is_possible = remaining > 0
             && others.all(super::member::Member::is_classic)
             && step.settings.consumer.migration.may_downgrade
-            && left <= step.settings.max_size;
+            && remaining <= step.settings.max_size;
         if !is_possible {
             return false;
         }
-        self.downgrade(group_id, members, step);
+
+        self.downgrade(group_id, leaving, step);
         if let Some(group) = self.classic(group_id)
             && !is_settled
         {
@@ -102,39 +106,45 @@ impl GroupMachine {
         for member in group.members.keys() {
             step.cancel_all(&group.id, member);
         }
-        let classic = downgraded(group, without, &image, step);
+
+        let classic = to_classic_group(group, without, &image, step);
         step.record(records::group(&classic));
         for member in classic.members.values() {
-            step.watch(&classic.id, &member.id, member.session_ms());
+            step.set_session_timer(&classic.id, &member.id, member.session_ms());
         }
         self.groups.insert(classic.id.clone(), Group::Classic(Box::new(classic)));
     }
 }
 
+/// The assignors that come with the clients. Their user data can be dropped in an upgrade.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
+/// Checks that the migration policy and the group's members allow an upgrade.
 fn check_upgrade(group: &ClassicGroup, settings: &ConsumerSettings) -> Result<(), ApiError> {
     let why = if !settings.migration.may_upgrade {
         "online upgrade is disabled"
-    } else if !group.is_consumers() {
+    } else if !group.has_consumer_protocol_type() {
         "its members are not consumers"
     } else if group.members.len() > settings.common.size_max {
         "it has more members than group.consumer.max.size"
     } else {
         return Ok(());
     };
-    Err(refused(group, &format!("because {why}.")))
+    Err(refuse_upgrade(group, &format!("because {why}.")))
 }
 
-fn refused(group: &ClassicGroup, why: &str) -> ApiError {
-    // Clients show only that the group does not exist.
+fn refuse_upgrade(group: &ClassicGroup, why: &str) -> ApiError {
+    // Logged as well, because clients show only that the group does not exist.
     tracing::warn!(group = %group.id, "a member with group.protocol=consumer cannot join this classic group {why}");
     not_found(format!("Cannot upgrade classic group {} to consumer group {why}", group.id))
 }
 
-/// Converts a classic group into a consumer group with room for the new member. All members keep their partitions.
-/// Waiting members must rejoin.
-fn upgraded(
+/// Converts a classic group into a consumer group, and writes its records. All members keep their
+/// partitions, and those that wait for a response must rejoin.
+///
+/// Fails without changing anything if a member's metadata cannot be converted, or if the group has
+/// no room for the `newcomer`.
+fn upgrade(
     classic: &mut ClassicGroup,
     newcomer: &ConsumerGroupHeartbeatRequest,
     image: &Image,
@@ -142,30 +152,34 @@ fn upgraded(
 ) -> Result<ConsumerGroup, ApiError> {
     let protocol = classic.protocol.clone().unwrap_or_default();
     let generation = classic.generation;
-    let malformed = |_| refused(classic, "because the embedded consumer protocol is malformed.");
+    let malformed =
+        |_| refuse_upgrade(classic, "because the embedded consumer protocol is malformed.");
+
     let mut members = Vec::new();
     for member in classic.members.values() {
-        let metadata = metadata_of(member, &protocol);
-        let wanted = classic_protocol::subscription(&metadata).map_err(malformed)?;
+        let metadata = member_metadata(member, &protocol);
+        let subscription = classic_protocol::subscription(&metadata).map_err(malformed)?;
         let assignment = classic_protocol::assignment(&member.assignment).map_err(malformed)?;
-        // Assignors of clients can send user data with the partitions. The coordinator's assignors cannot. Those of
-        // librdkafka echo the member's own data, which nobody reads.
+        // A client's assignor can send user data with the partitions, but the coordinator's cannot.
+        // librdkafka's standard assignors only echo the member's own data, which nobody reads.
         let is_standard = STANDARD_ASSIGNORS.contains(&&*protocol);
         if !is_standard && assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
-            return Err(refused(
+            return Err(refuse_upgrade(
                 classic,
                 "because an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
                  default assignor before re-attempting the upgrade.",
             ));
         }
         let assigned = classic_protocol::assigned(assignment, generation, image);
-        members.push((member.id.clone(), subscription_of(member, wanted), assigned));
+        members.push((member.id.clone(), convert_subscription(member, subscription), assigned));
     }
+
     let instance_id = newcomer.instance_id.as_deref();
     if !instance_id.is_some_and(|instance| classic.instances.contains_key(instance)) {
         let size_max = step.settings.consumer.common.size_max;
         check_size(GroupKind::Consumer, &classic.members, &newcomer.member_id, size_max)?;
     }
+
     // All checks for the upgrade have passed; only now is the classic group changed.
     answer_waiting(classic, step);
     let mut group = ConsumerGroup::new(classic.id.clone());
@@ -175,10 +189,11 @@ fn upgraded(
         group.write(Change::Profile(id.clone(), Some(Arc::new(subscription.clone()))), out);
     }
     group.write_epoch(generation, 0, out);
-    // An assignor of clients may have given a partition to several members. The first one keeps it.
+
+    // A client's assignor may have given a partition to several members. The first one keeps it.
     let mut taken = HashSet::new();
     for (id, _, assigned) in &members {
-        let mut target = classic_protocol::target_of(assigned);
+        let mut target = classic_protocol::without_epochs(assigned);
         for (topic, partitions) in &mut target {
             partitions.retain(|partition| taken.insert((*topic, *partition)));
         }
@@ -186,6 +201,7 @@ fn upgraded(
         group.write(Change::Target(id.clone(), Some(target)), out);
     }
     group.write_target_epoch(0, out);
+
     for (id, _, assigned) in members {
         let current = Current {
             epoch: generation,
@@ -196,6 +212,7 @@ fn upgraded(
         };
         group.write(Change::Current(id, Some(current)), out);
     }
+
     debug_assert_eq!(
         group.members.len(),
         classic.members.len(),
@@ -206,14 +223,17 @@ fn upgraded(
 }
 
 /// The consumer protocol's subscription of a classic member.
-fn subscription_of(member: &ClassicMember, wanted: ConsumerProtocolSubscription) -> Subscription {
+fn convert_subscription(
+    member: &ClassicMember,
+    sent: ConsumerProtocolSubscription,
+) -> Subscription {
     let protocols = member.protocols.iter();
     Subscription {
         instance_id: member.instance_id.clone(),
-        rack_id: wanted.rack_id,
+        rack_id: sent.rack_id,
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
-        topics: wanted.topics.into_iter().collect(),
+        topics: sent.topics.into_iter().collect(),
         regex: String::new(),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         assignor: None,
@@ -227,7 +247,7 @@ fn subscription_of(member: &ClassicMember, wanted: ConsumerProtocolSubscription)
 }
 
 /// A member's metadata. A new group has no protocol yet; then it is the metadata for the member's first protocol.
-fn metadata_of(member: &ClassicMember, protocol: &str) -> Bytes {
+fn member_metadata(member: &ClassicMember, protocol: &str) -> Bytes {
     let metadata = member.metadata(protocol);
     if !metadata.is_empty() {
         return metadata;
@@ -235,14 +255,16 @@ fn metadata_of(member: &ClassicMember, protocol: &str) -> Bytes {
     member.protocols.first().map_or_else(Bytes::new, |first| first.metadata.clone())
 }
 
-/// Answers all waiting requests, and starts all sessions.
+/// Tells all members that wait in JoinGroup or SyncGroup to rejoin, and starts their session
+/// timers.
 fn answer_waiting(classic: &mut ClassicGroup, step: &mut Step) {
     // Cancel the classic protocol's timers, which a consumer group does not use.
     step.cancel(Timer::Join(classic.id.clone()));
     step.cancel(Timer::Sync(classic.id.clone()));
     for pending in &classic.pending_joins {
-        step.unwatch(&classic.id, pending);
+        step.cancel_session_timer(&classic.id, pending);
     }
+
     for member in classic.members.values_mut() {
         if let Some(ticket) = member.joining.take() {
             step.refuse_join(ticket, &member.id, ErrorCode::RebalanceInProgress);
@@ -250,11 +272,13 @@ fn answer_waiting(classic: &mut ClassicGroup, step: &mut Step) {
         if let Some(ticket) = member.syncing.take() {
             step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
         }
-        step.watch(&classic.id, &member.id, member.session_ms());
+        step.set_session_timer(&classic.id, &member.id, member.session_ms());
     }
 }
 
-fn downgraded(
+/// Builds the classic group that replaces a consumer group, leaving out the members in `without`,
+/// which must be sorted. Each member's target becomes its assignment.
+fn to_classic_group(
     group: &ConsumerGroup,
     without: &[Arc<str>],
     image: &Image,
@@ -264,22 +288,24 @@ fn downgraded(
     // The classic group is recorded as stable. The caller then starts a rebalance, which begins a new generation.
     classic.state = State::Stable;
     classic.generation = group.epochs.group;
+
     for member in group.members.values().filter(|member| without.binary_search(&member.id).is_err())
     {
-        let Some(spoken) = &member.profile.classic else { continue };
-        let protocol = |(name, metadata): &(String, Bytes)| JoinGroupRequestProtocol {
-            name: name.clone(),
-            metadata: metadata.clone(),
-            ..JoinGroupRequestProtocol::default()
-        };
+        let Some(join_fields) = &member.profile.classic else { continue };
+        let protocols =
+            join_fields.protocols.iter().map(|(name, metadata)| JoinGroupRequestProtocol {
+                name: name.clone(),
+                metadata: metadata.clone(),
+                ..JoinGroupRequestProtocol::default()
+            });
         let member = ClassicMember {
             id: member.id.clone(),
             instance_id: member.profile.instance_id.clone(),
             client_id: member.profile.client_id.clone(),
             client_host: member.profile.client_host.clone(),
             rebalance_timeout_ms: member.profile.rebalance_timeout_ms,
-            session_timeout_ms: spoken.session_timeout_ms,
-            protocols: spoken.protocols.iter().map(protocol).collect(),
+            session_timeout_ms: join_fields.session_timeout_ms,
+            protocols: protocols.collect(),
             assignment: Bytes::new(),
             joining: None,
             syncing: None,
@@ -287,6 +313,7 @@ fn downgraded(
         };
         classic.add(member, CONSUMER);
     }
+
     classic.protocol = classic.select_protocol();
     classic.subscribed = classic.subscriptions();
     let protocol = classic.protocol.clone().unwrap_or_default();

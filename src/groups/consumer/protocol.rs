@@ -42,10 +42,11 @@ pub(crate) struct Consumer {
 #[derive(Clone, Default)]
 pub(crate) struct Volatile {
     /// Classic members that were told to rejoin.
-    pub(crate) called: BTreeSet<Arc<str>>,
+    pub(crate) told_to_rejoin: BTreeSet<Arc<str>>,
     /// When the first and the last member left, among those that the target assignment still includes.
     pub(super) leaving: Option<(Millis, Millis)>,
-    /// For each regular expression the topics that it has matched, and those that are new since then.
+    /// For each regular expression, the only topics that can match: those that matched last time,
+    /// and those that have changed since. `None` means that all topics must be tried.
     pub(super) candidates: BTreeMap<String, Option<BTreeSet<Arc<str>>>>,
 }
 
@@ -57,21 +58,24 @@ impl ConsumerGroup {
 
     /// All topics that members subscribe to.
     pub(crate) fn subscribed(&self) -> BTreeSet<&str> {
-        let by_regex = self.own.resolved.values().flat_map(|resolved| &resolved.topics);
-        self.own.topics.keys().chain(by_regex).map(String::as_str).collect()
+        let by_regex = self.specific.resolved.values().flat_map(|resolved| &resolved.topics);
+        self.specific.topics.keys().chain(by_regex).map(String::as_str).collect()
     }
 
     /// Whether all members subscribe to the same topics, by Kafka's criteria.
     pub(crate) fn is_homogeneous(&self) -> bool {
-        let (members, Consumer { topics, regexes, .. }) = (self.members.len(), &self.own);
+        let members = self.members.len();
+        let Consumer { topics, regexes, .. } = &self.specific;
         match regexes.values().next() {
             None => topics.values().all(|count| *count == members),
             Some(count) => *count == members && regexes.len() == 1 && topics.is_empty(),
         }
     }
 
+    /// Writes the group's new epoch and the `hash` of its topics. Also deletes the obsolete record
+    /// with the topics' partitions, if there is one.
     pub(super) fn write_epoch(&mut self, epoch: i32, hash: i64, out: &mut Vec<StoredRecord>) {
-        if std::mem::take(&mut self.own.has_partition_metadata) {
+        if std::mem::take(&mut self.specific.has_partition_metadata) {
             out.push(records::partition_metadata(&self.id, None));
         }
         let value = ConsumerGroupMetadataValue { epoch, metadata_hash: hash, ..Default::default() };
@@ -86,13 +90,13 @@ impl ConsumerGroup {
         out: &mut Vec<StoredRecord>,
     ) {
         out.push(records::regex(&self.id, &expression, Some(records::write_regex(&resolved))));
-        self.own.resolved.insert(expression, resolved);
+        self.specific.resolved.insert(expression, resolved);
     }
 
-    /// Removes regular expressions without members.
+    /// Removes the regular expressions that no member uses, and writes their tombstones.
     pub(super) fn write_unused_regexes(&mut self, out: &mut Vec<StoredRecord>) {
-        self.own.resolved.retain(|expression, _| {
-            let is_used = self.own.regexes.contains_key(expression);
+        self.specific.resolved.retain(|expression, _| {
+            let is_used = self.specific.regexes.contains_key(expression);
             if !is_used {
                 out.push(records::regex(&self.id, expression, None));
             }
@@ -120,7 +124,7 @@ impl Protocol for Consumer {
     }
 
     fn topics_changed(group: &mut ConsumerGroup, before: &Image, image: &Image, _: &mut Step) {
-        let regexes = &group.own.regexes;
+        let regexes = &group.specific.regexes;
         let candidates = &mut group.volatile.candidates;
         candidates.retain(|expression, _| regexes.contains_key(expression));
         for names in candidates.values_mut().flatten() {
@@ -144,18 +148,18 @@ impl Protocol for Consumer {
         partitions(assigned)
     }
 
-    fn count(&mut self, profile: &Subscription, is_more: bool) {
+    fn count(&mut self, profile: &Subscription, is_added: bool) {
         for name in &profile.topics {
-            recount(&mut self.topics, name, is_more);
+            recount(&mut self.topics, name, is_added);
         }
         if !profile.regex.is_empty() {
-            recount(&mut self.regexes, &profile.regex, is_more);
+            recount(&mut self.regexes, &profile.regex, is_added);
         }
     }
 
     fn is_subscribed(group: &ConsumerGroup, topic: &str) -> bool {
-        let Self { topics, resolved, .. } = &group.own;
-        topics.contains_key(topic) || resolved.values().any(|one| one.topics.contains(topic))
+        let Self { topics, resolved, .. } = &group.specific;
+        topics.contains_key(topic) || resolved.values().any(|regex| regex.topics.contains(topic))
     }
 
     fn reads_since(&self, assigned: &Owned, (_, topic, partition): Read<'_>) -> Option<i32> {
@@ -163,12 +167,12 @@ impl Protocol for Consumer {
     }
 
     fn member_removed(group: &mut ConsumerGroup, member_id: &str, out: &mut Vec<StoredRecord>) {
-        group.volatile.called.remove(member_id);
+        group.volatile.told_to_rejoin.remove(member_id);
         group.write_unused_regexes(out);
     }
 
     fn members_left(group: &mut ConsumerGroup, image: &Image, step: &mut Step) {
-        group.bump_if(true, image, step);
+        group.raise_epoch_if(true, image, step);
     }
 
     fn record(group_id: &str, change: &Change<Self>) -> StoredRecord {
@@ -197,18 +201,22 @@ impl Protocol for Consumer {
             }
             (GroupKey::ConsumerGroupMetadata(_), None) => return false,
             (GroupKey::ConsumerGroupPartitionMetadata(_), value) => {
-                group.own.has_partition_metadata = value.is_some();
+                group.specific.has_partition_metadata = value.is_some();
             }
             (
                 GroupKey::ConsumerGroupRegularExpression(key),
                 Some(GroupValue::ConsumerGroupRegularExpression(value)),
             ) => {
-                group.own.resolved.insert(key.regular_expression, records::read_regex(value));
+                group.specific.resolved.insert(key.regular_expression, records::read_regex(value));
             }
             (GroupKey::ConsumerGroupRegularExpression(key), None) => {
-                group.own.resolved.remove(&key.regular_expression);
+                group.specific.resolved.remove(&key.regular_expression);
             }
-            (key, value) => records::decode(key, value).into_iter().for_each(|it| group.apply(it)),
+            (key, value) => {
+                if let Some(change) = records::decode(key, value) {
+                    group.apply(change);
+                }
+            }
         }
         true
     }

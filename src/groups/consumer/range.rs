@@ -8,46 +8,54 @@
 
 use std::collections::HashMap;
 
-use crate::modern::assign::{Spec, SpecMember, Target};
+use crate::modern::assign::{Spec, Target};
 use vltava_protocol::types::{PartitionId, TopicId};
 
-struct Cut {
+/// The progress of dividing one topic into ranges.
+struct Division {
     partitions: PartitionId,
+    /// The number of partitions that every subscriber gets.
     quota: PartitionId,
+    /// The number of subscribers that will still get one partition more than the quota.
     extra: PartitionId,
+    /// The first partition of the next range.
     next: PartitionId,
 }
 
 /// Returns one target for each member of `spec`, in their order.
 pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
+    // Static members come first, by instance id, so that their ranges survive a restart.
     let mut order: Vec<usize> = (0..spec.members.len()).collect();
-    let rank = |member: &SpecMember<'_>| {
+    order.sort_by_cached_key(|index| {
+        let member = &spec.members[*index];
         let instance = member.instance_id.map(str::to_owned);
-        let id = member.id.to_owned();
-        (instance.is_none(), instance, id)
-    };
-    order.sort_by_cached_key(|at| rank(&spec.members[*at]));
+        (instance.is_none(), instance, member.id.to_owned())
+    });
+
     let mut subscribers: HashMap<TopicId, PartitionId> = HashMap::new();
     for topic in spec.members.iter().flat_map(|member| &member.topics) {
         *subscribers.entry(*topic).or_default() += 1;
     }
-    let cut = |(topic, members): (&TopicId, &PartitionId)| {
-        let partitions = spec.partitions.get(topic).copied().unwrap_or(0);
-        let quota = partitions / members;
-        let extra = partitions % members;
-        (*topic, Cut { partitions, quota, extra, next: 0 })
-    };
-    let mut cuts: HashMap<TopicId, Cut> = subscribers.iter().map(cut).collect();
+    let mut divisions: HashMap<TopicId, Division> = subscribers
+        .iter()
+        .map(|(topic, members)| {
+            let partitions = spec.partitions.get(topic).copied().unwrap_or(0);
+            let quota = partitions / members;
+            let extra = partitions % members;
+            (*topic, Division { partitions, quota, extra, next: 0 })
+        })
+        .collect();
+
     let mut targets = vec![Target::new(); spec.members.len()];
-    for at in order {
-        for topic in &spec.members[at].topics {
-            let Some(cut) = cuts.get_mut(topic) else { continue };
-            let more = i32::from(cut.extra > 0);
-            cut.extra -= more;
-            let start = cut.next;
-            cut.next = (start + cut.quota + more).min(cut.partitions);
-            if start < cut.next {
-                targets[at].insert(*topic, (start..cut.next).collect());
+    for index in order {
+        for topic in &spec.members[index].topics {
+            let Some(division) = divisions.get_mut(topic) else { continue };
+            let more = i32::from(division.extra > 0);
+            division.extra -= more;
+            let start = division.next;
+            division.next = (start + division.quota + more).min(division.partitions);
+            if start < division.next {
+                targets[index].insert(*topic, (start..division.next).collect());
             }
         }
     }

@@ -58,67 +58,73 @@ impl Reconciler<'_> {
         })
     }
 
-    /// Whether the member still has some of `partitions`. Without a report it may.
+    /// Whether the member may still own some of `partitions`. True if it has not reported its
+    /// partitions.
     fn owns_any(&self, partitions: &Owned) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|topic| {
-            let given_up = partitions.get(&topic.topic_id);
-            given_up.is_some_and(|held| topic.partitions.iter().any(|p| held.contains_key(p)))
+            let asked = partitions.get(&topic.topic_id);
+            asked.is_some_and(|held| topic.partitions.iter().any(|id| held.contains_key(id)))
         })
     }
 
-    fn moved(&self, epoch: i32, state: MemberState, assigned: Owned, revoking: Owned) -> Current {
+    fn with_state(
+        &self,
+        epoch: i32,
+        state: MemberState,
+        assigned: Owned,
+        revoking: Owned,
+    ) -> Current {
         let previous_epoch = self.current.epoch;
         Current { epoch, previous_epoch, state, assigned, revoking }
     }
 
     /// Revokes partitions of topics that the member no longer subscribes to, without waiting for a new target.
     fn drop_unsubscribed(&self) -> Current {
-        let (assigned, gone): (Owned, Owned) = self
+        let (assigned, unsubscribed): (Owned, Owned) = self
             .current
             .assigned
             .clone()
             .into_iter()
             .partition(|(topic, _)| self.subscribed.contains(topic));
-        if gone.is_empty() {
+        if unsubscribed.is_empty() {
             return self.current.clone();
         }
+
         let mut revoking = self.current.revoking.clone();
-        for (topic, partitions) in gone {
+        for (topic, partitions) in unsubscribed {
             revoking.entry(topic).or_default().extend(partitions);
         }
         let epoch = self.current.epoch;
         if self.owns_any(&revoking) {
-            self.moved(epoch, MemberState::Unrevoked, assigned, revoking)
+            self.with_state(epoch, MemberState::Unrevoked, assigned, revoking)
         } else {
             // The member does not own the unsubscribed topics' partitions, so it need not revoke them.
             let revoking = self.current.revoking.clone();
-            self.moved(epoch, self.current.state, assigned, revoking)
+            self.with_state(epoch, self.current.state, assigned, revoking)
         }
     }
 
+    /// Computes the member's next assignment from its target.
+    ///
+    /// If the member must first revoke partitions, it stays at `epoch` and gets no new ones.
+    /// Otherwise it advances to the target's epoch, and gets the partitions that are free.
     fn next(&self, epoch: i32) -> Current {
+        // Divide the member's partitions into those that it keeps and those that it must revoke.
         let mut assigned = Owned::new();
         let mut revoking = Owned::new();
-        let mut pending: Vec<(TopicId, PartitionId)> = Vec::new();
-        let mut waits = false;
-        let is_wanted = |topic: &TopicId, partition: &PartitionId| {
-            self.subscribed.contains(topic)
-                && self.target.get(topic).is_some_and(|wanted| wanted.contains(partition))
-        };
         for (topic, partitions) in &self.current.assigned {
             for (partition, since) in partitions {
-                let kept = is_wanted(topic, partition);
-                let into = if kept { &mut assigned } else { &mut revoking };
+                let is_kept = self.subscribed.contains(topic)
+                    && self.target.get(topic).is_some_and(|target| target.contains(partition));
+                let into = if is_kept { &mut assigned } else { &mut revoking };
                 into.entry(*topic).or_default().insert(*partition, *since);
             }
         }
-        // The member still counts as the owner of the partitions that it was to revoke, and may get them back.
-        let is_taken = |topic: &TopicId, partition: &PartitionId| {
-            let given_up = self.current.revoking.get(topic);
-            let is_own = given_up.is_some_and(|held| held.contains_key(partition));
-            !is_own && (self.is_owned)(*topic, *partition)
-        };
+
+        // Find the partitions of the target that the member lacks, and that are free.
+        let mut free: Vec<(TopicId, PartitionId)> = Vec::new();
+        let mut waits = false;
         for (topic, partitions) in self.target {
             if !self.subscribed.contains(topic) {
                 continue;
@@ -127,22 +133,36 @@ impl Reconciler<'_> {
                 if assigned.get(topic).is_some_and(|held| held.contains_key(partition)) {
                     continue;
                 }
-                if is_taken(topic, partition) {
+                if self.is_owned_by_other(*topic, *partition) {
                     waits = true;
                 } else {
-                    pending.push((*topic, *partition));
+                    free.push((*topic, *partition));
                 }
             }
         }
+
         // The epoch does not change until the partitions are revoked, because the member's commits belong to its old
         // assignment.
         if !revoking.is_empty() && self.owns_any(&revoking) {
-            return self.moved(epoch, MemberState::Unrevoked, assigned, revoking);
+            return self.with_state(epoch, MemberState::Unrevoked, assigned, revoking);
         }
-        for (topic, partition) in pending {
+
+        for (topic, partition) in free {
             assigned.entry(topic).or_default().insert(partition, self.target_epoch);
         }
         let state = if waits { MemberState::Unreleased } else { MemberState::Stable };
-        self.moved(self.target_epoch, state, assigned, Owned::new())
+        self.with_state(self.target_epoch, state, assigned, Owned::new())
+    }
+
+    /// Whether another member owns a partition that is not in this member's assignment.
+    fn is_owned_by_other(&self, topic: TopicId, partition: PartitionId) -> bool {
+        // The member still counts as the owner of partitions that it was to revoke, and may get
+        // them back.
+        let was_revoking = self
+            .current
+            .revoking
+            .get(&topic)
+            .is_some_and(|revoking| revoking.contains_key(&partition));
+        !was_revoking && (self.is_owned)(topic, partition)
     }
 }

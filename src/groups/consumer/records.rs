@@ -46,6 +46,7 @@ group_records! {
         ConsumerGroupRegularExpressionKey => ConsumerGroupRegularExpressionValue;
 }
 
+/// Converts a member's subscription to its record value.
 fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue {
     let classic = subscription.classic.as_ref().map(|classic| ClassicMemberMetadata {
         session_timeout_ms: classic.session_timeout_ms,
@@ -143,14 +144,19 @@ fn write_owned(owned: &Owned) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-/// Records before 4.3 have no epochs for partitions. The member's epoch is used instead.
+/// Reads partitions with the epochs at which they were assigned. Records from before Kafka 4.3 have
+/// no such epochs, so the member's `epoch` is used.
 fn read_owned(topics: Vec<TopicPartitions>, epoch: i32) -> Owned {
     let mut owned = Owned::new();
     for topic in topics {
         let epochs = topic.assignment_epochs.unwrap_or_default();
-        let since = |at: usize| epochs.get(at).copied().unwrap_or(epoch);
-        let partitions: BTreeMap<i32, i32> =
-            topic.partitions.iter().enumerate().map(|(at, id)| (*id, since(at))).collect_map();
+        let since = |index: usize| epochs.get(index).copied().unwrap_or(epoch);
+        let partitions: BTreeMap<i32, i32> = topic
+            .partitions
+            .iter()
+            .enumerate()
+            .map(|(index, id)| (*id, since(index)))
+            .collect_map();
         owned.insert(topic.topic_id, partitions);
     }
     owned

@@ -44,22 +44,22 @@ pub(crate) struct Resolved {
 /// # Errors
 /// `INVALID_REGULAR_EXPRESSION`, with Kafka's text.
 pub(crate) fn compile(expression: &str) -> Result<Pattern, ApiError> {
-    let refuse = |why: &str| {
+    re2::compile(expression).map_err(|why| {
         ApiError::new(
             ErrorCode::InvalidRegularExpression,
             format!(
                 "SubscribedTopicRegex `{expression}` is not a valid regular expression: {why}."
             ),
         )
-    };
-    re2::compile(expression).map_err(refuse)
+    })
 }
 
-/// The matching topics that the client may see. Empty if the expression cannot be compiled (an earlier release may have
-/// accepted it) or needs too much memory. None while a permission is not known.
+/// Returns the topics that match `expression` and that the client may see, or `None` while a
+/// permission is not known yet. No topic matches if the expression needs too much memory or cannot
+/// be compiled (an earlier release may have accepted it).
 ///
-/// `candidates` are the names that can match, whoever may see them; none if all topics must be tried. Those that do
-/// match are left in it.
+/// `candidates` saves trying all topics each time. It has the only names that can match, or `None`
+/// to try all. Afterwards it has the names that do match, whoever may see them.
 pub(crate) fn resolve(
     expression: &str,
     candidates: &mut Option<BTreeSet<Arc<str>>>,
@@ -67,17 +67,20 @@ pub(crate) fn resolve(
     image: &Image,
 ) -> Option<BTreeSet<String>> {
     let Ok(pattern) = re2::compile(expression) else { return Some(BTreeSet::new()) };
+
     let matching = |name: &Arc<str>| match pattern.is_match(name) {
         Ok(is_match) => is_match.then(|| Ok(name.clone())),
         Err(why) => Some(Err(why)),
     };
-    let found: Result<_, _> = match candidates.take() {
+    let matches: Result<_, _> = match candidates.take() {
         None => image.topics.names().filter_map(matching).collect(),
-        Some(few) => {
-            few.iter().filter(|it| image.topics.id(it).is_some()).filter_map(matching).collect()
-        }
+        Some(names) => names
+            .iter()
+            .filter(|name| image.topics.id(name).is_some())
+            .filter_map(matching)
+            .collect(),
     };
-    let names = match found {
+    let names = match matches {
         Ok(names) => candidates.insert(names),
         Err(why) => {
             tracing::warn!(
@@ -88,14 +91,18 @@ pub(crate) fn resolve(
             return Some(BTreeSet::new());
         }
     };
+
     let mut topics = BTreeSet::new();
-    let mut is_known = true;
+    let mut are_permissions_known = true;
     for name in names.iter() {
         match (filter.0)(name) {
-            Some(may_see) => topics.extend(may_see.then(|| name.to_string())),
-            // Goes on, so that the filter learns of all topics that the next attempt needs.
-            None => is_known = false,
+            Some(true) => {
+                topics.insert(name.to_string());
+            }
+            Some(false) => {}
+            // Continue, so that the filter learns of all topics that the next attempt needs.
+            None => are_permissions_known = false,
         }
     }
-    is_known.then_some(topics)
+    are_permissions_known.then_some(topics)
 }

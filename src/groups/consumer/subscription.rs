@@ -9,15 +9,16 @@ use super::heartbeat::Inputs;
 use super::member::{Member, Subscription};
 use super::protocol::ConsumerGroup;
 use super::regex::{self, Resolved, TopicFilter};
-use crate::modern::hash::hash_of;
+use crate::modern::hash::hash_topics;
 use crate::request::RequestContext;
 use crate::step::Step;
 use vltava_metadata::Image;
 use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
 impl ConsumerGroup {
-    /// Stores a member's subscription, and raises the group's epoch if its topics or its assignor change. Returns
-    /// whether the member's topics have changed.
+    /// Stores a member's subscription, resolves the regular expressions that are due, and raises
+    /// the group's epoch if its topics or its assignor change. Returns whether the member's topic
+    /// names or regular expression differ from `before`.
     pub(super) fn resubscribe(
         &mut self,
         before: &Member,
@@ -30,50 +31,62 @@ impl ConsumerGroup {
         let regex_changed = subscription.regex != before.profile.regex;
         // If the topic names have changed too, the expression waits for the next heartbeat. Kafka resolves expressions
         // on another thread, and clients' tests expect the two steps.
-        let later = (regex_changed && names_changed && !subscription.topics.is_empty())
-            .then(|| subscription.regex.clone());
+        let is_postponed = regex_changed && names_changed && !subscription.topics.is_empty();
+        let postponed = is_postponed.then(|| subscription.regex.clone());
+
+        // The members vote for the group's assignor, so one member's change need not change it.
         let default = inputs.settings.assignor();
-        let assignor = (subscription.assignor != before.profile.assignor)
-            .then(|| self.preferred_assignor(default));
+        let vote_changed = subscription.assignor != before.profile.assignor;
+        let former_assignor = vote_changed.then(|| self.preferred_assignor(default));
         self.store_profile(&before.id, subscription, step);
-        let is_other_assignor =
-            assignor.is_some_and(|former| former != self.preferred_assignor(default));
+        let assignor_changed =
+            former_assignor.is_some_and(|former| former != self.preferred_assignor(default));
+
         if regex_changed {
             self.write_unused_regexes(&mut step.out.records);
         }
-        let (resolved_again, is_complete) = self.resolve(later.as_deref(), filter, inputs, step);
+        let (matches_changed, is_complete) =
+            self.resolve_regexes(postponed.as_deref(), filter, inputs, step);
+
         let changed = names_changed || regex_changed;
-        let must = changed || resolved_again || is_other_assignor || self.epochs.group == 0;
-        self.bump_if(must, inputs.image, step);
-        self.is_fresh = is_complete;
+        let must_raise = changed || matches_changed || assignor_changed || self.epochs.group == 0;
+        self.raise_epoch_if(must_raise, inputs.image, step);
+        self.has_checked_topics = is_complete;
         changed
     }
 
-    /// Resolves expressions that are new, except for `later`, or whose topics may have changed. Returns whether any
-    /// topics have changed, and whether no expression has to wait for a permission.
-    fn resolve(
+    /// Resolves the regular expressions that are new, except for `postponed`, and those whose
+    /// topics may have changed.
+    ///
+    /// Returns two flags: whether the topics of any expression have changed, and whether all
+    /// expressions were resolved, without having to wait for a permission.
+    fn resolve_regexes(
         &mut self,
-        later: Option<&str>,
+        postponed: Option<&str>,
         filter: &TopicFilter,
         inputs: Inputs<'_>,
         step: &mut Step,
     ) -> (bool, bool) {
         let refresh_ms = inputs.settings.regex_refresh_interval_ms;
-        let is_due = |expression: &str, known: Option<&Resolved>| match known {
-            None => later != Some(expression),
-            Some(known) => {
-                step.now >= known.timestamp.saturating_add(refresh_ms)
-                    || (!self.is_fresh && known.version < inputs.image.provenance.offset)
+        let is_due = |expression: &str, resolved: Option<&Resolved>| match resolved {
+            None => postponed != Some(expression),
+            Some(resolved) => {
+                step.now >= resolved.timestamp.saturating_add(refresh_ms)
+                    || (!self.has_checked_topics
+                        && resolved.version < inputs.image.provenance.offset)
             }
         };
         let due: Vec<String> = self
-            .own
+            .specific
             .regexes
             .keys()
-            .filter(|expression| is_due(expression, self.own.resolved.get(*expression)))
+            .filter(|expression| is_due(expression, self.specific.resolved.get(*expression)))
             .cloned()
             .collect();
-        self.volatile.candidates.retain(|expression, _| self.own.regexes.contains_key(expression));
+        self.volatile
+            .candidates
+            .retain(|expression, _| self.specific.regexes.contains_key(expression));
+
         let mut changed = false;
         let mut is_complete = true;
         for expression in due {
@@ -82,11 +95,13 @@ impl ConsumerGroup {
                 is_complete = false;
                 continue;
             };
-            let known = self.own.resolved.get(&expression);
-            let is_same = known.is_some_and(|known| known.topics == topics);
-            let is_old =
-                known.is_none_or(|known| step.now >= known.timestamp.saturating_add(refresh_ms));
+
+            let earlier = self.specific.resolved.get(&expression);
+            let is_same = earlier.is_some_and(|earlier| earlier.topics == topics);
+            let is_old = earlier
+                .is_none_or(|earlier| step.now >= earlier.timestamp.saturating_add(refresh_ms));
             changed |= !is_same;
+            // An unchanged result is written only at the refresh interval, to renew its timestamp.
             if !is_same || is_old {
                 let version = inputs.image.provenance.offset;
                 let timestamp = step.now;
@@ -97,27 +112,29 @@ impl ConsumerGroup {
         (changed, is_complete)
     }
 
-    /// Raises the group's epoch if `must` is set, or if its topics have changed.
-    pub(super) fn bump_if(&mut self, must: bool, image: &Image, step: &mut Step) {
-        if !must && self.is_fresh {
+    /// Raises the group's epoch if `must_raise` is set, or if the metadata of its topics has
+    /// changed.
+    pub(super) fn raise_epoch_if(&mut self, must_raise: bool, image: &Image, step: &mut Step) {
+        if !must_raise && self.has_checked_topics {
             return;
         }
-        let hash = hash_of(self.subscribed().into_iter(), image);
-        if must || hash != self.epochs.metadata_hash {
+
+        let hash = hash_topics(self.subscribed().into_iter(), image);
+        if must_raise || hash != self.epochs.metadata_hash {
             // In Kafka a new group begins with epoch 2.
             let epoch = self.epochs.group.max(1).saturating_add(1);
             self.write_epoch(epoch, hash, &mut step.out.records);
             self.changed_at = step.now;
             step.metrics.consumer_rebalances.add(1);
-            if !must {
-                step.tell_cause(&self.id, "its topics have changed");
+            if !must_raise {
+                step.record_rebalance_cause(&self.id, "its topics have changed");
             }
             debug!(group = %self.id, epoch = self.epochs.group, "the group's epoch was raised: it needs a new assignment");
         }
     }
 }
 
-/// The subscription after this request. Missing fields keep their value.
+/// A member's subscription after a heartbeat. Fields that the request omits keep their value.
 pub(super) fn updated(
     before: &Subscription,
     request: &ConsumerGroupHeartbeatRequest,
@@ -142,6 +159,7 @@ pub(super) fn updated(
     if let Some(regex) = &request.subscribed_topic_regex {
         subscription.regex.clone_from(regex);
     }
+
     subscription.client_id.clone_from(&context.client_id);
     subscription.client_host.clone_from(&context.client_host);
     subscription.classic = None;

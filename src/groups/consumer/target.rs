@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::assign::Assignor;
 use super::heartbeat::Inputs;
-use super::member::{Member, Subscription};
+use super::member::Subscription;
 use super::protocol::ConsumerGroup;
 use crate::modern::assign::{Spec, SpecMember, Target, java_order};
 use crate::modern::java::java_set_of_names;
@@ -23,18 +23,24 @@ const LEAVE_WAIT_MS: Millis = 60;
 impl ConsumerGroup {
     /// Notes that a member has left, and that more may follow.
     pub(super) fn expect_more_to_leave(&mut self, now: Millis) {
+        if self.members.is_empty() {
+            self.volatile.leaving = None;
+            return;
+        }
         let first = self.volatile.leaving.map_or(now, |(first, _)| first);
-        self.volatile.leaving = (!self.members.is_empty()).then_some((first, now));
+        self.volatile.leaving = Some((first, now));
     }
 
     /// Whether more members may be about to leave. Applications stop their consumers one after the other, and an
     /// assignment between two of them would give partitions to members that are about to leave. Large groups do not
     /// wait, and neither does a group whose clock was set back.
     fn is_emptying(&self, now: Millis) -> bool {
+        // The wait shrinks by 1 ms for every two members. It restarts with each member that leaves,
+        // up to five times its length in all.
         let half = Millis::try_from(self.members.len() / 2).unwrap_or(LEAVE_WAIT_MS);
-        let lull_ms = LEAVE_WAIT_MS - half.min(LEAVE_WAIT_MS);
+        let wait_ms = LEAVE_WAIT_MS - half.min(LEAVE_WAIT_MS);
         self.volatile.leaving.is_some_and(|(first, last)| {
-            (last..last + lull_ms).contains(&now) && (first..first + 5 * lull_ms).contains(&now)
+            (last..last + wait_ms).contains(&now) && (first..first + 5 * wait_ms).contains(&now)
         })
     }
 
@@ -44,7 +50,7 @@ impl ConsumerGroup {
         let interval_ms = settings.common.assignment_ms(self.members.len());
         self.epochs.is_assignment_due()
             && !self.epochs.is_assignment_recent(interval_ms, now)
-            && (settings.common.assignment_interval_ms.is_own || !self.is_emptying(now))
+            && (settings.common.assignment_interval_ms.is_overridden || !self.is_emptying(now))
     }
 
     /// Computes the target assignment for the current epoch, unless the last one is too recent.
@@ -52,6 +58,7 @@ impl ConsumerGroup {
         if !self.can_assign(inputs.settings, step.now) {
             return;
         }
+
         let assignor = self.preferred_assignor(inputs.settings.assignor());
         let empty = Target::new();
         let spec = self.spec(inputs.image, &empty);
@@ -82,30 +89,33 @@ impl ConsumerGroup {
     }
 
     /// The names of all topics that a member subscribes to.
-    pub(super) fn topics_of<'a>(
+    pub(super) fn subscribed_topics<'a>(
         &'a self,
         subscription: &'a Subscription,
     ) -> impl Iterator<Item = &'a String> {
-        let resolved = self.own.resolved.get(&subscription.regex).into_iter();
+        let resolved = self.specific.resolved.get(&subscription.regex).into_iter();
         subscription.topics.iter().chain(resolved.flat_map(|resolved| &resolved.topics))
     }
 
+    /// Builds the assignor's input. `empty` stands in for members that have no target yet.
     fn spec<'a>(&'a self, image: &Image, empty: &'a Target) -> Spec<'a> {
         let mut partitions = HashMap::new();
-        let mut known: HashMap<&str, Option<TopicId>> = HashMap::new();
+        let mut topic_ids: HashMap<&str, Option<TopicId>> = HashMap::new();
         for name in self.subscribed() {
             let topic = image.topics.by_name(name);
-            known.insert(name, topic.map(|topic| topic.id));
+            topic_ids.insert(name, topic.map(|topic| topic.id));
             if let Some(topic) = topic {
                 let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
                 partitions.insert(topic.id, count);
             }
         }
-        let member = |member: &'a Member| {
+
+        let members = self.members.values().map(|member| {
+            // A topic can match both a name and the regular expression.
             let mut seen = BTreeSet::new();
-            let topics: Vec<TopicId> = java_set_of_names(self.topics_of(&member.profile))
+            let topics: Vec<TopicId> = java_set_of_names(self.subscribed_topics(&member.profile))
                 .into_iter()
-                .filter_map(|name| known.get(name).copied().flatten())
+                .filter_map(|name| topic_ids.get(name).copied().flatten())
                 .filter(|topic| seen.insert(*topic))
                 .collect();
             SpecMember {
@@ -114,8 +124,8 @@ impl ConsumerGroup {
                 topics,
                 current: self.target(&member.id).unwrap_or(empty),
             }
-        };
-        let mut members: Vec<SpecMember<'a>> = self.members.values().map(member).collect();
+        });
+        let mut members: Vec<SpecMember<'a>> = members.collect();
         java_order(&mut members);
         Spec { members, is_homogeneous: self.is_homogeneous(), partitions }
     }

@@ -16,16 +16,19 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     if subscribed.is_empty() {
         return vec![Target::new(); spec.members.len()];
     }
+
     let (mut free, total) = unassigned(spec, subscribed);
     let members = spec.members.len();
     let quota = total / members;
     let mut extra = total % members;
     let subscribed: HashSet<TopicId> = subscribed.iter().copied().collect();
+
+    // Each member keeps its previous partitions as far as its quota allows. The rest become free.
     let mut targets = Vec::with_capacity(members);
     let mut unfilled = Vec::new();
-    for (at, member) in spec.members.iter().enumerate() {
-        let mut more = usize::from(extra > 0);
-        let mut room = quota + more;
+    for (index, member) in spec.members.iter().enumerate() {
+        let mut bonus = usize::from(extra > 0);
+        let mut room = quota + bonus;
         let mut target = member.current.clone();
         target.retain(|topic, _| subscribed.contains(topic));
         for topic in java_keys(member.current) {
@@ -44,32 +47,37 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
                 target.remove(&topic);
             }
         }
+
         // A member that does not need the extra partition leaves it to later members, if there are enough of them.
-        if room > 0 && more > 0 && members - at > extra {
+        if room > 0 && bonus > 0 && members - index > extra {
             room -= 1;
-            more = 0;
+            bonus = 0;
         }
-        extra -= more;
+        extra -= bonus;
         if room > 0 {
-            unfilled.push((at, room));
+            unfilled.push((index, room));
         }
         targets.push(target);
     }
+
+    // Give the free partitions to the members that are below their quota.
     let mut free = free.into_iter();
-    for (at, room) in unfilled {
+    for (index, room) in unfilled {
         for (topic, partition) in free.by_ref().take(room) {
-            targets[at].entry(topic).or_default().insert(partition);
+            targets[index].entry(topic).or_default().insert(partition);
         }
     }
     targets
 }
 
-/// The partitions without a previous target, and the number of all partitions.
+/// Returns the partitions that are in no member's previous target, and the total number of
+/// partitions.
 fn unassigned(spec: &Spec<'_>, subscribed: &[TopicId]) -> (Vec<(TopicId, PartitionId)>, usize) {
     let mut taken: HashSet<(TopicId, PartitionId)> = HashSet::new();
     for (topic, partitions) in spec.members.iter().flat_map(|member| member.current) {
         taken.extend(partitions.iter().map(|partition| (*topic, *partition)));
     }
+
     let mut free = Vec::new();
     let mut total = 0;
     for topic in java_set_of_topics(subscribed) {

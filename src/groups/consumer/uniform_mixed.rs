@@ -13,6 +13,7 @@ use vltava_protocol::types::{PartitionId, TopicId};
 /// The limit for rounds of balancing. Most groups need two.
 const ROUNDS_MAX: usize = 16;
 
+/// The assignment under construction. Members are identified by their index in the [`Spec`].
 struct Builder {
     /// The number of partitions of each member.
     sizes: Vec<usize>,
@@ -25,11 +26,12 @@ struct Builder {
 /// Returns one target for each member of `spec`, in their order.
 pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     let mut builder = Builder::new(spec);
-    let all: Vec<TopicId> = builder.subscribers.keys().copied().collect();
-    for topic in builder.sorted(all.clone()) {
+    let topics: Vec<TopicId> = builder.subscribers.keys().copied().collect();
+    for topic in builder.sorted(topics.clone()) {
         builder.assign_free(topic);
     }
-    builder.balance(all);
+    builder.balance(topics);
+
     let mut targets = vec![Target::new(); spec.members.len()];
     for (topic, owners) in &builder.owners {
         for (partition, owner) in (0..).zip(owners) {
@@ -42,21 +44,24 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
 }
 
 impl Builder {
+    /// Starts from the previous target assignment.
     fn new(spec: &Spec<'_>) -> Self {
         let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
-        for (at, member) in spec.members.iter().enumerate() {
+        for (index, member) in spec.members.iter().enumerate() {
             for topic in &member.topics {
-                subscribers.entry(*topic).or_default().push(at);
+                subscribers.entry(*topic).or_default().push(index);
             }
         }
-        let empty = |topic: &TopicId| {
-            let partitions = spec.partitions.get(topic).copied().unwrap_or(0);
-            (*topic, vec![None; usize::try_from(partitions).unwrap_or(0)])
-        };
-        let mut owners: HashMap<TopicId, Vec<Option<usize>>> =
-            subscribers.keys().map(empty).collect();
+        let mut owners: HashMap<TopicId, Vec<Option<usize>>> = subscribers
+            .keys()
+            .map(|topic| {
+                let partitions = spec.partitions.get(topic).copied().unwrap_or(0);
+                (*topic, vec![None; usize::try_from(partitions).unwrap_or(0)])
+            })
+            .collect();
+
         let mut sizes = vec![0; spec.members.len()];
-        for (at, member) in spec.members.iter().enumerate() {
+        for (index, member) in spec.members.iter().enumerate() {
             for (topic, partitions) in member.current {
                 if !member.topics.contains(topic) {
                     // The member no longer subscribes, so its partitions of this topic are free.
@@ -64,18 +69,20 @@ impl Builder {
                 }
                 let Some(owners) = owners.get_mut(topic) else { continue };
                 for partition in partitions {
-                    let slot = usize::try_from(*partition).ok().and_then(|p| owners.get_mut(p));
-                    if let Some(slot) = slot {
-                        *slot = Some(at);
-                        sizes[at] += 1;
-                    }
+                    let slot = usize::try_from(*partition)
+                        .ok()
+                        .and_then(|position| owners.get_mut(position));
+                    let Some(slot) = slot else { continue };
+                    *slot = Some(index);
+                    sizes[index] += 1;
                 }
             }
         }
         Self { sizes, subscribers, owners }
     }
 
-    /// Topics with many partitions for each subscriber first; then those with few subscribers; then by id.
+    /// Sorts topics into the order in which they are assigned: most partitions for each subscriber
+    /// first, then fewest subscribers, then by id.
     fn sorted(&self, mut topics: Vec<TopicId>) -> Vec<TopicId> {
         let rank = |topic: &TopicId| {
             let subscribers = self.subscribers.get(topic).map_or(1, Vec::len);
@@ -83,22 +90,24 @@ impl Builder {
             (partitions as f64 / subscribers as f64, subscribers)
         };
         topics.sort_by(|a, b| {
-            let (load_a, few_a) = rank(a);
-            let (load_b, few_b) = rank(b);
+            let (load_a, subscribers_a) = rank(a);
+            let (load_b, subscribers_b) = rank(b);
             load_b
                 .total_cmp(&load_a)
-                .then(few_a.cmp(&few_b))
+                .then(subscribers_a.cmp(&subscribers_b))
                 .then_with(|| signed(a).cmp(&signed(b)))
         });
         topics
     }
 
+    /// Gives each unowned partition of a topic to the subscriber with the fewest partitions.
     fn assign_free(&mut self, topic: TopicId) {
         let Some(subscribers) = self.subscribers.get(&topic) else { return };
         let Some(owners) = self.owners.get_mut(&topic) else { return };
         if owners.iter().all(Option::is_some) {
             return;
         }
+
         let mut balancer = Balancer::new(subscribers, &self.sizes);
         for slot in owners.iter_mut().filter(|slot| slot.is_none()) {
             let member = balancer.next_least(&self.sizes);
@@ -107,19 +116,21 @@ impl Builder {
         }
     }
 
-    fn balance(&mut self, topics: Vec<TopicId>) {
-        let shared = |topic: &TopicId| self.subscribers.get(topic).is_some_and(|all| all.len() > 1);
-        let topics: Vec<TopicId> = topics.into_iter().filter(shared).collect();
+    /// Balances the topics in turn, until no partition has moved for a whole round.
+    fn balance(&mut self, mut topics: Vec<TopicId>) {
+        // A topic with a single subscriber cannot be balanced.
+        topics.retain(|topic| self.subscribers.get(topic).is_some_and(|members| members.len() > 1));
         let topics = self.sorted(topics);
+
         // The first topic starts as the last moved one, so that a round without any move ends the loop.
         let mut last_moved = None;
         for _ in 0..ROUNDS_MAX {
-            for (at, topic) in topics.iter().enumerate() {
-                if last_moved == Some(at) {
+            for (index, topic) in topics.iter().enumerate() {
+                if last_moved == Some(index) {
                     return;
                 }
                 if self.balance_topic(*topic) > 0 || last_moved.is_none() {
-                    last_moved = Some(at);
+                    last_moved = Some(index);
                 }
             }
         }
@@ -134,6 +145,7 @@ impl Builder {
         if balancer.imbalance(&self.sizes) <= 1 {
             return 0;
         }
+
         // The partitions of this topic by member, in ascending order.
         let mut held: HashMap<usize, Vec<PartitionId>> = HashMap::new();
         for (partition, owner) in (0..).zip(owners.iter()) {
@@ -141,8 +153,10 @@ impl Builder {
                 held.entry(*owner).or_default().push(partition);
             }
         }
+
         let mut moved = 0;
         while !balancer.is_balanced() {
+            // Take the highest partition of the most loaded member that has any in this topic.
             let partition = loop {
                 let Some(member) = balancer.next_most(&self.sizes) else { return moved };
                 match held.get_mut(&member).and_then(Vec::pop) {
@@ -155,7 +169,8 @@ impl Builder {
             if balancer.is_balanced() {
                 break;
             }
-            let slot = usize::try_from(partition).ok().and_then(|at| owners.get_mut(at));
+            let slot =
+                usize::try_from(partition).ok().and_then(|position| owners.get_mut(position));
             if let Some(slot) = slot {
                 if let Some(from) = slot.replace(to) {
                     self.sizes[from] -= 1;
@@ -168,18 +183,25 @@ impl Builder {
     }
 }
 
-/// Two ranges of the members, sorted by load: the members with the fewest partitions, growing upward, and those with
-/// the most, growing downward.
+/// Finds the least and the most loaded subscribers of a topic, while partitions move between them.
+///
+/// The members are sorted by load once. The range of the least loaded members grows upward from the
+/// start of that list, and the range of the most loaded members grows downward from its end.
 struct Balancer {
+    /// The members, by their partition count at the start.
     sorted: Vec<usize>,
+    /// The end of the range of least loaded members, which starts at 0.
     least_end: usize,
     /// The partition count of each member in the range of least loaded members.
     least_count: isize,
+    /// The position of the member that `next_least` returns next.
     next_least: usize,
     /// The start of the range of most loaded members, which ends before `most_end`.
     most_start: usize,
     most_end: usize,
+    /// The partition count of each member in the range of most loaded members.
     most_count: isize,
+    /// The position of the member that `next_most` returns next. It counts down, and can be -1.
     next_most: isize,
 }
 
@@ -187,7 +209,7 @@ impl Balancer {
     fn new(members: &[usize], sizes: &[usize]) -> Self {
         let mut sorted = members.to_vec();
         sorted.sort_by_key(|member| (sizes[*member], *member));
-        let size = |at: Option<&usize>| at.map_or(0, |member| sizes[*member]).cast_signed();
+        let size = |member: Option<&usize>| member.map_or(0, |member| sizes[*member]).cast_signed();
         Self {
             least_end: 0,
             least_count: size(sorted.first()) - 1,
@@ -200,16 +222,18 @@ impl Balancer {
         }
     }
 
+    /// The difference between the largest and the smallest partition count.
     fn imbalance(&self, sizes: &[usize]) -> usize {
-        let size = |at: Option<&usize>| at.map_or(0, |member| sizes[*member]);
+        let size = |member: Option<&usize>| member.map_or(0, |member| sizes[*member]);
         size(self.sorted.last()) - size(self.sorted.first())
     }
 
-    fn size(&self, at: usize, sizes: &[usize]) -> isize {
-        sizes[self.sorted[at]].cast_signed()
+    fn size(&self, position: usize, sizes: &[usize]) -> isize {
+        sizes[self.sorted[position]].cast_signed()
     }
 
-    /// Returns each member with the fewest partitions once before it returns one again: by then all have one more.
+    /// Returns the next member with the fewest partitions. After all of them have had their turn,
+    /// they have one more, and the range grows by the members that have as many.
     fn next_least(&mut self, sizes: &[usize]) -> usize {
         if self.next_least >= self.least_end {
             self.least_count += 1;
@@ -225,6 +249,8 @@ impl Balancer {
         member
     }
 
+    /// Returns the next member with the most partitions, like [`Self::next_least`] from the other
+    /// end.
     fn next_most(&mut self, sizes: &[usize]) -> Option<usize> {
         if self.next_most < self.most_start.cast_signed() {
             if self.most_end <= self.most_start && self.most_start > 0 {
@@ -237,15 +263,15 @@ impl Balancer {
             }
             self.next_most = self.most_end.cast_signed() - 1;
         }
-        let at = usize::try_from(self.next_most).ok()?;
+        let position = usize::try_from(self.next_most).ok()?;
         self.next_most -= 1;
-        Some(self.sorted[at])
+        Some(self.sorted[position])
     }
 
     /// Removes the last returned member from the most loaded range: it has no partition to give away.
     fn exclude_most(&mut self) {
-        let at = (self.next_most + 1).unsigned_abs();
-        self.sorted.swap(at, self.most_end - 1);
+        let position = (self.next_most + 1).unsigned_abs();
+        self.sorted.swap(position, self.most_end - 1);
         self.most_end -= 1;
     }
 

@@ -40,14 +40,15 @@ pub(crate) trait ModernGroup: Any {
     /// The epoch and protocol of the member with this id, for checking its offset requests.
     fn reader(&self, member_id: &str) -> Option<Reader>;
 
-    /// The epoch since which the member has read the partition; none if it no longer does.
+    /// The epoch since which the member has owned the partition; none if it does not own it.
     fn reads_since(&self, member_id: &str, read: Read<'_>) -> Option<i32>;
 
     /// Whether the member must revoke within its rebalance timeout. A static member that has left temporarily has its
     /// session timeout instead.
     fn is_revoking(&self, member_id: &str) -> bool;
 
-    /// When the last member left a group whose offsets expire; none if it has members.
+    /// When the last member left. None if the group has members, and for share groups, which do not
+    /// expire.
     fn empty_since(&self) -> Option<Millis>;
 
     /// Removes members, so that the others get their partitions or tasks.
@@ -60,7 +61,7 @@ pub(crate) trait ModernGroup: Any {
     fn replay(&mut self, key: GroupKey, value: Option<GroupValue>, written: Millis) -> bool;
 
     /// Starts the timers of all members after loading.
-    fn watch_all(&self, image: &Image, step: &mut Step);
+    fn start_member_timers(&self, image: &Image, step: &mut Step);
 
     /// Notes that topics or racks changed since `before`. The next heartbeat checks whether to reassign.
     fn topics_changed(&mut self, before: &Image, image: &Image, step: &mut Step);
@@ -98,7 +99,7 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
 
     fn reads_since(&self, member_id: &str, read: Read<'_>) -> Option<i32> {
         let current = &self.members.get(member_id)?.current;
-        let since = |assigned| self.own.reads_since(assigned, read);
+        let since = |assigned| self.specific.reads_since(assigned, read);
         since(&current.assigned).or_else(|| since(&current.revoking))
     }
 
@@ -134,29 +135,33 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
             .chain([Change::TargetEpoch(None)])
             .chain(members().map(|id| Change::Profile(id, None)));
         out.extend(changes.map(|change| P::record(&self.id, &change)));
-        self.own.tombstones(&self.id, out);
+        self.specific.tombstones(&self.id, out);
     }
 
     fn replay(&mut self, key: GroupKey, value: Option<GroupValue>, written: Millis) -> bool {
         P::replay(self, key, value, written)
     }
 
-    fn watch_all(&self, image: &Image, step: &mut Step) {
+    fn start_member_timers(&self, image: &Image, step: &mut Step) {
         if faults::is_planted("group-loaded-without-sessions") {
             return;
         }
-        let settings = P::settings(&step.settings).of_group(P::KIND, image, &self.id);
+        let settings = P::settings(&step.settings).with_group_overrides(P::KIND, image, &self.id);
         for member in self.members.values() {
             let classic_ms = P::classic_session_ms(&member.profile);
-            step.watch(&self.id, &member.id, classic_ms.unwrap_or(settings.session_ms()));
+            step.set_session_timer(
+                &self.id,
+                &member.id,
+                classic_ms.unwrap_or(settings.session_ms()),
+            );
             if member.current.state == MemberState::Unrevoked && classic_ms.is_none() {
-                self.watch_revocation(member, step);
+                self.set_revocation_timer(member, step);
             }
         }
     }
 
     fn topics_changed(&mut self, before: &Image, image: &Image, step: &mut Step) {
-        self.is_fresh = false;
+        self.has_checked_topics = false;
         P::topics_changed(self, before, image, step);
     }
 }
@@ -169,7 +174,7 @@ impl GroupMachine {
         group.ok_or_else(|| other_kind(P::KIND, id))
     }
 
-    /// The same as [`Self::group`], for a change.
+    /// Like [`Self::group`], but returns a mutable reference.
     pub(crate) fn group_mut<P: Protocol>(&mut self, id: &str) -> Result<&mut GroupOf<P>, ApiError> {
         let group = self.groups.get_mut(id).ok_or_else(|| no_such_group(id))?;
         let group = group.modern_mut().and_then(|group| (group as &mut dyn Any).downcast_mut());

@@ -80,11 +80,12 @@ impl<P: Protocol> GroupOf<P> {
         check_size(P::KIND, &self.members, member_id, size_max)
     }
 
-    /// Checks the sender of a heartbeat that joins or stays. Returns the earlier member id of a static member that
-    /// comes back with a new one.
+    /// Checks the id and the epoch of a member that joins or stays. If a static member returns
+    /// under a new member id, its earlier id is returned.
     ///
-    /// The response with the member's epoch may have been lost. So its previous epoch is accepted if it
-    /// `claims_only_own`: it reports nothing that is not in its assignment.
+    /// The response that raised a member's epoch may have been lost. So the previous epoch is also
+    /// accepted, if `claims_only_own` confirms that the member reports nothing outside its
+    /// assignment.
     ///
     /// Errors: `UNKNOWN_MEMBER_ID`, `FENCED_MEMBER_EPOCH`, `FENCED_INSTANCE_ID`, `UNRELEASED_INSTANCE_ID`.
     pub(crate) fn check_sender(
@@ -101,6 +102,8 @@ impl<P: Protocol> GroupOf<P> {
             }
             return Err(fenced(P::KIND, epoch, current.epoch, current.previous_epoch));
         }
+
+        // The member joins. That can only conflict with the holder of its instance id.
         let Some(instance) = sender.instance_id else { return Ok(None) };
         match self.static_member(instance) {
             None => Ok(None),
@@ -129,7 +132,7 @@ pub(crate) fn not_found(text: String) -> ApiError {
     ApiError::new(ErrorCode::GroupIdNotFound, text)
 }
 
-/// Checks that the member is known, or that the group has room for one more.
+/// Checks that the member is in the group already, or that the group has room for one more.
 pub(crate) fn check_size<M>(
     kind: GroupKind,
     members: &BTreeMap<Arc<str>, M>,

@@ -1,4 +1,4 @@
-//! The epochs of a group whose coordinator assigns.
+//! The epochs of a group with server-side assignment.
 
 use vltava_protocol::types::Millis;
 

@@ -55,11 +55,11 @@ pub(crate) struct GroupOf<P: Protocol> {
     /// The owner of each partition or active task. A member owns it until it has revoked it.
     owners: Owners<P::Part>,
     /// The stored state that only this protocol has.
-    pub(crate) own: P,
+    pub(crate) specific: P,
 
     // The remaining fields are never written, and are reset when the shard is loaded.
-    /// Whether a heartbeat has checked the group's topics, and they have not changed since.
-    pub(crate) is_fresh: bool,
+    /// Whether a heartbeat has checked the metadata of the group's topics since it last changed.
+    pub(crate) has_checked_topics: bool,
     /// When the group's epoch was last raised.
     pub(crate) changed_at: Millis,
     pub(crate) volatile: P::Volatile,
@@ -75,7 +75,7 @@ impl<P: Protocol> fmt::Debug for GroupOf<P> {
             .field("instances", &self.instances)
             .field("targets", &self.targets)
             .field("owners", &self.owners)
-            .field("own", &self.own)
+            .field("own", &self.specific)
             .finish_non_exhaustive()
     }
 }
@@ -91,8 +91,8 @@ impl<P: Protocol> GroupOf<P> {
             instances: BTreeMap::new(),
             targets: BTreeMap::new(),
             owners: Owners::default(),
-            own: P::default(),
-            is_fresh: false,
+            specific: P::default(),
+            has_checked_topics: false,
             changed_at: 0,
             volatile: Default::default(),
         }
@@ -115,7 +115,7 @@ impl<P: Protocol> GroupOf<P> {
         }
     }
 
-    /// Whether the member has its whole assignment, and no other one is due.
+    /// Whether the member has its whole target assignment, and no new target assignment is due.
     pub(crate) fn is_settled(&self, member: &Member<P>) -> bool {
         !self.epochs.is_assignment_due() && member.is_reconciled_to(self.epochs.assignment)
     }
@@ -164,8 +164,12 @@ impl<P: Protocol> GroupOf<P> {
         match change {
             Change::Profile(member_id, Some(profile)) => self.set_profile(member_id, profile),
             Change::Profile(member_id, None) => self.remove(&member_id),
-            Change::Target(member_id, Some(target)) => drop(self.targets.insert(member_id, target)),
-            Change::Target(member_id, None) => drop(self.targets.remove(&member_id)),
+            Change::Target(member_id, Some(target)) => {
+                self.targets.insert(member_id, target);
+            }
+            Change::Target(member_id, None) => {
+                self.targets.remove(&member_id);
+            }
             Change::Current(member_id, None) if !self.members.contains_key(&member_id) => {}
             Change::Current(member_id, current) => {
                 self.set_current(member_id, current.unwrap_or_default());
@@ -181,7 +185,7 @@ impl<P: Protocol> GroupOf<P> {
     fn set_profile(&mut self, member_id: Arc<str>, profile: Arc<P::Profile>) {
         let mut member = self.members.remove(&member_id).unwrap_or_else(|| Member::new(member_id));
         self.forget_profile(&member);
-        self.own.count(&profile, true);
+        self.specific.count(&profile, true);
         if let Some(instance) = P::instance_id(&profile) {
             self.instances.insert(instance.clone(), member.id.clone());
         }
@@ -189,8 +193,9 @@ impl<P: Protocol> GroupOf<P> {
         self.members.insert(member.id.clone(), member);
     }
 
+    /// Removes a member's profile from the subscriber counts and from the instance ids.
     fn forget_profile(&mut self, member: &Member<P>) {
-        self.own.count(&member.profile, false);
+        self.specific.count(&member.profile, false);
         if let Some(instance) = P::instance_id(&member.profile)
             && self.instances.get(instance) == Some(&member.id)
         {

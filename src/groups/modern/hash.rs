@@ -12,10 +12,12 @@ use vltava_metadata::Image;
 fn topic_hash(name: &str, image: &Image) -> i64 {
     let Some(topic) = image.topics.by_name(name) else { return 0 };
     let mut bytes = vec![0u8];
-    let (most, least) = topic.id.as_bytes().split_at(8);
-    bytes.extend(most.iter().rev());
-    bytes.extend(least.iter().rev());
+    // Kafka hashes a UUID as two little-endian longs.
+    let (high, low) = topic.id.as_bytes().split_at(8);
+    bytes.extend(high.iter().rev());
+    bytes.extend(low.iter().rev());
     put_text(&mut bytes, name);
+
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     bytes.extend(partitions.to_le_bytes());
     for (id, partition) in topic.partitions.iter() {
@@ -33,7 +35,7 @@ fn topic_hash(name: &str, image: &Image) -> i64 {
 }
 
 /// The hash of the topics with these names, which are sorted. Topics that do not exist do not count.
-pub(crate) fn hash_of<'a>(names: impl Iterator<Item = &'a str>, image: &Image) -> i64 {
+pub(crate) fn hash_topics<'a>(names: impl Iterator<Item = &'a str>, image: &Image) -> i64 {
     let existing = names.filter(|name| image.topics.by_name(name).is_some());
     group_hash(existing.map(|name| topic_hash(name, image)))
 }
@@ -44,7 +46,7 @@ fn group_hash(hashes: impl Iterator<Item = i64>) -> i64 {
     if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes).cast_signed() }
 }
 
-/// Appends a text in UTF-16, after its length.
+/// Appends a text in UTF-16, followed by its length.
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
     let mut units = 0i32;
     for unit in text.encode_utf16() {

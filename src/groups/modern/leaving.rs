@@ -16,7 +16,7 @@ use crate::step::Step;
 use vltava_protocol::error::{ApiError, ErrorCode};
 
 impl GroupMachine {
-    /// Handles a heartbeat with a negative epoch.
+    /// Handles a heartbeat with a negative epoch, by which a member leaves for good or temporarily.
     pub(crate) fn leave_by_heartbeat<P: Protocol>(
         &mut self,
         sender: Sender<'_>,
@@ -25,6 +25,7 @@ impl GroupMachine {
         let group = self.group_mut::<P>(sender.group_id)?;
         let member = group.find(sender)?.clone();
         info!(group = %group.id, member = %member.id, epoch = sender.epoch, "a member leaves the group");
+
         // A static member that leaves temporarily keeps its assignment, so that a restart does not affect the others.
         if sender.epoch == LEFT_TEMPORARILY {
             let revoking = Default::default();
@@ -32,13 +33,19 @@ impl GroupMachine {
             P::suspend(&mut left.assigned);
             group.write(Change::Current(member.id, Some(left)), &mut step.out.records);
         } else {
-            self.tell(sender.group_id, slice::from_ref(&member.id), history::LEFT, step);
+            self.record_member_event(
+                sender.group_id,
+                slice::from_ref(&member.id),
+                history::LEFT,
+                step,
+            );
             self.fence(sender.group_id, &[member.id], step);
         }
         Ok(())
     }
 
-    /// Removes members, for whatever reason. The list must be sorted.
+    /// Removes `members`, which must be sorted. If only classic members remain, the group may be
+    /// downgraded to a classic group.
     pub(crate) fn fence(&mut self, group_id: &str, members: &[Arc<str>], step: &mut Step) {
         if members.is_empty() || self.downgrade_without(group_id, members, false, step) {
             return;
@@ -48,18 +55,18 @@ impl GroupMachine {
         }
     }
 
-    /// Removes a member whose timer has come due.
+    /// Removes a member whose timer has come due. `action` describes the cause for the history.
     pub(crate) fn member_timed_out(
         &mut self,
         group_id: &str,
         member_id: &Arc<str>,
-        deed: &str,
+        action: &str,
         step: &mut Step,
     ) {
         let group = self.groups.get(group_id).and_then(Group::modern);
         if group.is_some_and(|group| group.reader(member_id).is_some()) {
             info!(group = group_id, member = %member_id, "a member is fenced and removed from the group");
-            self.tell(group_id, slice::from_ref(member_id), deed, step);
+            self.record_member_event(group_id, slice::from_ref(member_id), action, step);
             self.fence(group_id, slice::from_ref(member_id), step);
         }
     }
@@ -75,7 +82,7 @@ impl GroupMachine {
             }
             Some(group) => {
                 let members = group.modern().map(|group| group.member_ids()).unwrap_or_default();
-                self.tell(group_id, &members, history::EXPELLED, step);
+                self.record_member_event(group_id, &members, history::EXPELLED, step);
                 self.fence(group_id, &members, step);
                 ErrorCode::None
             }

@@ -37,8 +37,8 @@ impl MemberState {
 
     /// Parses a state code from Kafka's records.
     pub(crate) fn from_code(code: i8, kind: GroupKind) -> Self {
-        let known = [Self::Stable, Self::Unrevoked, Self::Unreleased];
-        known.into_iter().find(|state| state.code(kind) == code).unwrap_or(Self::Unknown)
+        let states = [Self::Stable, Self::Unrevoked, Self::Unreleased];
+        states.into_iter().find(|state| state.code(kind) == code).unwrap_or(Self::Unknown)
     }
 }
 

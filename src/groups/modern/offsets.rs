@@ -30,7 +30,8 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    const fn stale(self) -> ErrorCode {
+    /// The error for a request with a wrong epoch, in the member's protocol.
+    const fn wrong_epoch_error(self) -> ErrorCode {
         if self.is_classic { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
     }
 }
@@ -39,29 +40,42 @@ impl Reader {
 /// request is refused, because the member must learn that it is behind.
 pub(crate) fn check_commit<'a>(
     group: &dyn ModernGroup,
-    by: Committer<'_>,
+    committer: Committer<'_>,
     mut partitions: impl Iterator<Item = Read<'a>>,
 ) -> Result<(), ErrorCode> {
-    if by.epoch < 0 && group.member_count() == 0 {
+    if committer.epoch < 0 && group.member_count() == 0 {
         return Ok(());
     }
+
     // Before version 3 of TxnOffsetCommit the request does not name the member.
-    let is_unnamed = by.epoch == -1 && by.member_id.is_empty() && by.instance_id.is_none();
-    if by.version.is_none() && is_unnamed {
+    let is_unnamed =
+        committer.epoch == -1 && committer.member_id.is_empty() && committer.instance_id.is_none();
+    if committer.version.is_none() && is_unnamed {
         return Ok(());
     }
-    if faults::is_planted("group-removed-member-commits") && group.reader(by.member_id).is_none() {
+
+    if faults::is_planted("group-removed-member-commits")
+        && group.reader(committer.member_id).is_none()
+    {
         return Ok(());
     }
-    let member = group.reader(by.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-    if !member.is_classic && by.version.is_some_and(|version| version < 9) {
+    let member = group.reader(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+    if !member.is_classic && committer.version.is_some_and(|version| version < 9) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let had = |read| group.reads_since(by.member_id, read).is_some_and(|since| by.epoch >= since);
-    if by.epoch == member.epoch || (by.epoch < member.epoch && partitions.all(had)) {
+
+    // An older epoch is enough for partitions that the member has owned ever since (KIP-1251).
+    let owned_at_epoch = |partition| {
+        group
+            .reads_since(committer.member_id, partition)
+            .is_some_and(|since| committer.epoch >= since)
+    };
+    if committer.epoch == member.epoch
+        || (committer.epoch < member.epoch && partitions.all(owned_at_epoch))
+    {
         Ok(())
     } else {
-        Err(member.stale())
+        Err(member.wrong_epoch_error())
     }
 }
 
@@ -76,5 +90,5 @@ pub(crate) fn check_fetch(
         return Ok(());
     }
     let member = group.reader(member_id.unwrap_or_default()).ok_or(ErrorCode::UnknownMemberId)?;
-    if member.epoch == epoch { Ok(()) } else { Err(member.stale()) }
+    if member.epoch == epoch { Ok(()) } else { Err(member.wrong_epoch_error()) }
 }

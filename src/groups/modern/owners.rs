@@ -30,7 +30,7 @@ impl<P: Ord> Owners<P> {
     /// Releases those of the partitions or tasks that this owner has.
     pub(crate) fn release(&mut self, parts: impl Iterator<Item = P>, owner: &str) {
         for part in parts {
-            if self.0.get(&part).is_some_and(|known| known.as_ref() == owner) {
+            if self.0.get(&part).is_some_and(|current| current.as_ref() == owner) {
                 self.0.remove(&part);
             }
         }

@@ -62,8 +62,9 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
         std::iter::empty()
     }
 
-    /// Adds a profile to the protocol's indexes, or removes it from them.
-    fn count(&mut self, _: &Self::Profile, _is_more: bool) {}
+    /// Adds a profile to the protocol's subscriber counts if `is_added`, or else removes it from
+    /// them.
+    fn count(&mut self, _: &Self::Profile, _is_added: bool) {}
 
     /// Changes the assignment that a static member keeps while it is away.
     fn suspend(_: &mut Self::Assigned) {}
@@ -77,7 +78,8 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// Whether members subscribe to the topic.
     fn is_subscribed(group: &GroupOf<Self>, topic: &str) -> bool;
 
-    /// The epoch since which the owner of an assignment has read the partition, if the protocol has commits.
+    /// The epoch since which an assignment has included the partition. None if it does not, or if
+    /// the protocol has no offset commits.
     fn reads_since(&self, _: &Self::Assigned, _: Read<'_>) -> Option<i32> {
         None
     }

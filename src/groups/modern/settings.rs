@@ -22,22 +22,22 @@ pub struct Bounded<N = i32> {
     /// The value in effect.
     pub value: N,
     /// Whether the group has overridden the broker's value.
-    pub(crate) is_own: bool,
+    pub(crate) is_overridden: bool,
     min: N,
     max: N,
 }
 
 /// The broker's `value`, and its limits for groups.
 pub(crate) const fn bounded<N>(value: N, min: N, max: N) -> Bounded<N> {
-    Bounded { value, is_own: false, min, max }
+    Bounded { value, is_overridden: false, min, max }
 }
 
 impl<N: Copy + Ord + FromStr> Bounded<N> {
-    /// Takes the group's own value, if it has one under this name.
-    pub(crate) fn read(&mut self, own: &ConfigMap, name: &str) {
-        if let Some(value) = own.get(name).and_then(|text| text.trim().parse::<N>().ok()) {
+    /// Applies the group's override of the setting `name`, if it has one, clamped to the limits.
+    pub(crate) fn read(&mut self, overrides: &ConfigMap, name: &str) {
+        if let Some(value) = overrides.get(name).and_then(|text| text.trim().parse::<N>().ok()) {
             self.value = value.min(self.max).max(self.min);
-            self.is_own = true;
+            self.is_overridden = true;
         }
     }
 }
@@ -57,13 +57,18 @@ pub(crate) struct CommonSettings {
 }
 
 impl CommonSettings {
-    /// These settings with the group's own values.
-    pub(crate) fn of_group(mut self, kind: GroupKind, image: &Image, group_id: &str) -> Self {
-        if let Some(own) = image.configs.get(ResourceType::GROUP, group_id) {
+    /// These settings with the group's overrides.
+    pub(crate) fn with_group_overrides(
+        mut self,
+        kind: GroupKind,
+        image: &Image,
+        group_id: &str,
+    ) -> Self {
+        if let Some(overrides) = image.configs.get(ResourceType::GROUP, group_id) {
             let kind = kind.name();
-            self.session_timeout_ms.read(own, &format!("{kind}.session.timeout.ms"));
-            self.heartbeat_interval_ms.read(own, &format!("{kind}.heartbeat.interval.ms"));
-            self.assignment_interval_ms.read(own, &format!("{kind}.assignment.interval.ms"));
+            self.session_timeout_ms.read(overrides, &format!("{kind}.session.timeout.ms"));
+            self.heartbeat_interval_ms.read(overrides, &format!("{kind}.heartbeat.interval.ms"));
+            self.assignment_interval_ms.read(overrides, &format!("{kind}.assignment.interval.ms"));
         }
         self
     }
@@ -78,19 +83,19 @@ impl CommonSettings {
     /// The broker's interval is the upper limit, and a group's own is used as it is.
     pub(crate) fn idle_ms(&self, members_on_node: usize) -> i32 {
         const IDLE_MS_MIN: i32 = 200;
-        let Bounded { value, is_own, .. } = self.heartbeat_interval_ms;
+        let Bounded { value, is_overridden, .. } = self.heartbeat_interval_ms;
         // Spread heartbeats so that the node gets at most three per millisecond.
-        let fair = i32::try_from(members_on_node / 3).unwrap_or(i32::MAX);
-        if is_own { value } else { value.min(fair.max(IDLE_MS_MIN)) }
+        let scaled_ms = i32::try_from(members_on_node / 3).unwrap_or(i32::MAX);
+        if is_overridden { value } else { value.min(scaled_ms.max(IDLE_MS_MIN)) }
     }
 
     /// The least time between two assignments of a group with this many members. Assignments are cheaper here than in
     /// Kafka, so the time grows with the group, and the broker's setting only caps it. A group's own setting is used as
     /// it is.
     pub(crate) fn assignment_ms(&self, members: usize) -> Millis {
-        let Bounded { value, is_own, .. } = self.assignment_interval_ms;
-        let fair = i32::try_from(members / 8).unwrap_or(i32::MAX);
-        Millis::from(if is_own { value } else { value.min(fair) })
+        let Bounded { value, is_overridden, .. } = self.assignment_interval_ms;
+        let scaled_ms = i32::try_from(members / 8).unwrap_or(i32::MAX);
+        Millis::from(if is_overridden { value } else { value.min(scaled_ms) })
     }
 }
 
@@ -116,7 +121,7 @@ mod tests {
         let idle_ms = |members| settings.idle_ms(members);
         assert_eq!([0, 100, 600, 1_000, 9_000].map(idle_ms), [200, 200, 200, 333, 3_000]);
         assert_eq!([15_000, usize::MAX].map(idle_ms), [5_000; 2], "the setting is the bound");
-        settings.heartbeat_interval_ms.is_own = true;
+        settings.heartbeat_interval_ms.is_overridden = true;
         assert_eq!(settings.idle_ms(100), 5_000, "a group's own is kept to");
     }
 
@@ -125,7 +130,7 @@ mod tests {
         let read = |text: &str| {
             let mut number = bounded(5, 2, 10);
             number.read(&[("key".to_owned(), text.to_owned())].into(), "key");
-            (number.value, number.is_own)
+            (number.value, number.is_overridden)
         };
         assert_eq!(
             ["1", " 7 ", "11", "x"].map(read),

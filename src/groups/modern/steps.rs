@@ -27,6 +27,7 @@ impl<P: Protocol> GroupOf<P> {
         let Some(member) = self.members.get(old).cloned() else { return };
         let target = self.target(old).cloned().unwrap_or_default();
         info!(group = %self.id, old = %old, new = %new, "a static member has rejoined with a new member id");
+
         // Write each record after those that it depends on: removal, profile, target, current assignment.
         let out = &mut step.out.records;
         self.write_removal(old, out);
@@ -50,9 +51,18 @@ impl<P: Protocol> GroupOf<P> {
             // A classic member sends another profile in each rebalance.
             Some(member) if member.is_classic() => {}
             Some(_) => {
-                step.tell(&self.id, P::client(&profile), "sent a new subscription or new settings")
+                let (client_id, host) = P::client(&profile);
+                step.record_member_event(
+                    &self.id,
+                    client_id,
+                    host,
+                    "sent a new subscription or new settings",
+                )
             }
-            None => step.tell(&self.id, P::client(&profile), history::JOINED),
+            None => {
+                let (client_id, host) = P::client(&profile);
+                step.record_member_event(&self.id, client_id, host, history::JOINED)
+            }
         }
         let change = Change::Profile(member_id.clone(), Some(Arc::new(profile)));
         self.write(change, &mut step.out.records);
@@ -77,46 +87,53 @@ impl<P: Protocol> GroupOf<P> {
         info!(group = %self.id, epoch, members, assignor, "computed a new target assignment");
     }
 
-    /// Stores a member's next assignment, and starts or ends its time for revoking.
+    /// Stores a member's next assignment, if it differs, and sets or cancels its revocation timer.
     pub(crate) fn store_current(
         &mut self,
         member_id: &Arc<str>,
         next: Current<P>,
         step: &mut Step,
     ) {
-        let member = self.members.get(member_id);
-        let Some(member) = member.filter(|member| member.current != next) else { return };
+        let Some(member) = self.members.get(member_id) else { return };
+        if member.current == next {
+            return;
+        }
+
         match next.state {
             // A classic member revokes when it rejoins, and has its own timers for that.
             _ if member.is_classic() => {}
-            MemberState::Unrevoked => self.watch_revocation(member, step),
-            _ => step.cancel(self.revocation(member)),
+            MemberState::Unrevoked => self.set_revocation_timer(member, step),
+            _ => step.cancel(self.revocation_timer(member)),
         }
         self.write(Change::Current(member_id.clone(), Some(next)), &mut step.out.records);
     }
 
-    pub(super) fn watch_revocation(&self, member: &Member<P>, step: &mut Step) {
-        step.wake(self.revocation(member), Millis::from(P::rebalance_timeout_ms(&member.profile)));
+    pub(super) fn set_revocation_timer(&self, member: &Member<P>, step: &mut Step) {
+        step.set_timer(
+            self.revocation_timer(member),
+            Millis::from(P::rebalance_timeout_ms(&member.profile)),
+        );
     }
 
-    fn revocation(&self, member: &Member<P>) -> Timer {
+    fn revocation_timer(&self, member: &Member<P>) -> Timer {
         Timer::Revocation { group: self.id.clone(), member: member.id.clone() }
     }
 
-    /// The time until a member's next heartbeat: a short one if it has a pending change or the group
-    /// `has_changed_recently`, else `idle_ms`.
+    /// The time until a member's next heartbeat: short if it has a pending change or the group has
+    /// changed recently, and otherwise `idle_ms`.
     pub(crate) fn interval_ms(
         &self,
         member: &Member<P>,
         idle_ms: i32,
         has_changed_recently: bool,
     ) -> i32 {
-        const SOON_MS: (i32, i32) = (50, 500);
+        const SHORT_MS_MIN: i32 = 50;
+        const SHORT_MS_MAX: i32 = 500;
         if self.is_settled(member) && !has_changed_recently {
             return idle_ms;
         }
         // A busy coordinator can answer four heartbeats per millisecond.
         let fair_ms = i32::try_from(self.members.len() / 4).unwrap_or(i32::MAX);
-        fair_ms.clamp(SOON_MS.0, SOON_MS.1).min(idle_ms)
+        fair_ms.clamp(SHORT_MS_MIN, SHORT_MS_MAX).min(idle_ms)
     }
 }

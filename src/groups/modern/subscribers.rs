@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 pub(crate) type Subscribers = BTreeMap<String, usize>;
 
 /// Increments or decrements the subscriber count of `name`.
-pub(crate) fn recount(counts: &mut Subscribers, name: &str, is_more: bool) {
+pub(crate) fn recount(counts: &mut Subscribers, name: &str, is_added: bool) {
     match counts.get_mut(name) {
-        Some(count) if is_more => *count += 1,
+        Some(count) if is_added => *count += 1,
         Some(count) if *count > 1 => *count -= 1,
         Some(_) => {
             counts.remove(name);
         }
-        None if is_more => {
+        None if is_added => {
             counts.insert(name.into(), 1);
         }
         None => {}

@@ -23,58 +23,76 @@ pub(crate) fn assign(
     is_homogeneous: bool,
     assignable: &Partitions,
 ) -> Vec<Target> {
-    let mut targets = vec![Target::new(); members.len()];
     if is_homogeneous {
-        let topics = members.first().map_or(&[][..], |member| &member.topics);
-        let parts: Vec<Part> =
-            topics.iter().flat_map(|topic| parts_of(*topic, assignable)).collect();
-        let wanted: BTreeSet<Part> = parts.iter().copied().collect();
-        let held = members.iter().map(|member| {
-            let held = java_keys(member.current).into_iter().flat_map(|topic| {
-                let partitions = member.current[&topic].iter().copied();
-                java_partitions(partitions).into_iter().map(move |partition| (topic, partition))
-            });
-            held.filter(|part| wanted.contains(part)).collect()
-        });
-        let subscribers: Vec<usize> = (0..members.len()).collect();
-        // Java's hash code for a record class of topic id and partition.
-        let hash =
-            |(topic, partition): &Part| uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition);
-        let found = spread(&parts, &subscribers, held.collect(), hash);
-        for (target, parts) in targets.iter_mut().zip(found) {
-            for (topic, partition) in parts {
-                target.entry(topic).or_default().insert(partition);
-            }
-        }
-        return targets;
+        assign_all_topics_together(members, assignable)
+    } else {
+        assign_topic_by_topic(members, assignable)
     }
-    for (topic, partitions) in assignable {
-        let is_subscriber = |at: &usize| members[*at].topics.contains(topic);
-        let subscribers: Vec<usize> = (0..members.len()).filter(is_subscriber).collect();
-        let parts: Vec<PartitionId> = partitions.iter().copied().collect();
-        let held = members.iter().map(|member| {
-            let held = member.current.get(topic).into_iter().flatten().copied();
-            java_partitions(held).into_iter().filter(|part| partitions.contains(part)).collect()
+}
+
+/// A partition of a topic.
+type Part = (TopicId, PartitionId);
+
+/// Spreads the partitions of all topics at once, over members that have the same subscription.
+fn assign_all_topics_together(members: &[SpecMember<'_>], assignable: &Partitions) -> Vec<Target> {
+    let topics = members.first().map_or(&[][..], |member| &member.topics);
+    let parts: Vec<Part> = topics.iter().flat_map(|topic| parts_of(*topic, assignable)).collect();
+    let wanted: BTreeSet<Part> = parts.iter().copied().collect();
+    let held = members.iter().map(|member| {
+        let held = java_keys(member.current).into_iter().flat_map(|topic| {
+            let partitions = member.current[&topic].iter().copied();
+            java_partitions(partitions).into_iter().map(move |partition| (topic, partition))
         });
-        let found = spread(&parts, &subscribers, held.collect(), |part| *part);
-        for (target, parts) in targets.iter_mut().zip(found).filter(|(_, parts)| !parts.is_empty())
-        {
-            target.insert(*topic, parts.into_iter().collect());
+        held.filter(|part| wanted.contains(part)).collect()
+    });
+
+    let subscribers: Vec<usize> = (0..members.len()).collect();
+    // Java's hash code for a record class of topic id and partition.
+    let hash =
+        |(topic, partition): &Part| uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition);
+    let assigned = spread(&parts, &subscribers, held.collect(), hash);
+
+    let mut targets = vec![Target::new(); members.len()];
+    for (target, parts) in targets.iter_mut().zip(assigned) {
+        for (topic, partition) in parts {
+            target.entry(topic).or_default().insert(partition);
         }
     }
     targets
 }
 
-/// A partition of a topic.
-type Part = (TopicId, PartitionId);
+/// Spreads the partitions of each topic over the members that subscribe to it.
+fn assign_topic_by_topic(members: &[SpecMember<'_>], assignable: &Partitions) -> Vec<Target> {
+    let mut targets = vec![Target::new(); members.len()];
+    for (topic, partitions) in assignable {
+        let subscribers: Vec<usize> =
+            (0..members.len()).filter(|index| members[*index].topics.contains(topic)).collect();
+        let parts: Vec<PartitionId> = partitions.iter().copied().collect();
+        let held = members.iter().map(|member| {
+            let held = member.current.get(topic).into_iter().flatten().copied();
+            java_partitions(held).into_iter().filter(|part| partitions.contains(part)).collect()
+        });
+
+        let assigned = spread(&parts, &subscribers, held.collect(), |part| *part);
+        for (target, parts) in targets.iter_mut().zip(assigned) {
+            if !parts.is_empty() {
+                target.insert(*topic, parts.into_iter().collect());
+            }
+        }
+    }
+    targets
+}
 
 fn parts_of(topic: TopicId, assignable: &Partitions) -> impl Iterator<Item = Part> {
     let partitions = assignable.get(&topic).into_iter().flatten();
     partitions.map(move |partition| (topic, *partition))
 }
 
-/// Spreads the partitions `parts` over the members in `subscribers`. `held` lists each member's current partitions in
-/// Java's order, as does the result.
+/// Spreads the partitions `parts` evenly over the members whose indexes are in `subscribers`, and
+/// returns each member's partitions.
+///
+/// `held` lists each member's current partitions in Java's order. A member keeps them as far as
+/// the balance allows. `hash` is Java's hash code of a partition, which decides ties as in Kafka.
 fn spread<P: Copy + Ord>(
     parts: &[P],
     subscribers: &[usize],
@@ -84,27 +102,31 @@ fn spread<P: Copy + Ord>(
     if parts.is_empty() || subscribers.is_empty() {
         return vec![Vec::new(); held.len()];
     }
+
     // How many members share a partition, and how many partitions each member gets.
     let sharing = subscribers.len().div_ceil(parts.len());
     let each = (sharing * parts.len()) as f64 / subscribers.len() as f64;
     let mut quotas = vec![0; held.len()];
-    for (at, member) in subscribers.iter().enumerate() {
-        let before = |at: usize| (each * at as f64).ceil() as usize;
-        quotas[*member] = before(at + 1) - before(at);
+    let total_for_first = |count: usize| (each * count as f64).ceil() as usize;
+    for (index, member) in subscribers.iter().enumerate() {
+        quotas[*member] = total_for_first(index + 1) - total_for_first(index);
     }
+
     // All partitions, in the order in which Kafka inserts them into its hash table.
-    let mut known: Vec<P> = Vec::with_capacity(parts.len());
+    let mut inserted: Vec<P> = Vec::with_capacity(parts.len());
     let mut sharers: BTreeMap<P, BTreeSet<usize>> = BTreeMap::new();
-    let all =
-        held.iter().enumerate().flat_map(|(at, held)| held.iter().map(move |part| (at, part)));
-    for (member, part) in all {
-        let members = sharers.entry(*part).or_default();
-        if members.is_empty() {
-            known.push(*part);
+    for (member, held) in held.iter().enumerate() {
+        for part in held {
+            let members = sharers.entry(*part).or_default();
+            if members.is_empty() {
+                inserted.push(*part);
+            }
+            members.insert(member);
         }
-        members.insert(member);
     }
-    known.extend(parts.iter().filter(|part| !sharers.contains_key(*part)));
+    inserted.extend(parts.iter().filter(|part| !sharers.contains_key(*part)));
+
+    // Take partitions away from members that are above their quota.
     for (member, held) in held.iter_mut().enumerate() {
         let excess = held.len().saturating_sub(quotas[member]);
         let order = in_java_order(held.iter().copied(), grown_capacity(held.len()), &hash);
@@ -113,6 +135,8 @@ fn spread<P: Copy + Ord>(
             sharers.entry(*part).or_default().remove(&member);
         }
     }
+
+    // Take members away from partitions that too many members share.
     for (part, members) in &mut sharers {
         let excess = members.len().saturating_sub(sharing);
         let capacity = grown_capacity(members.len());
@@ -122,14 +146,16 @@ fn spread<P: Copy + Ord>(
             held[*member].retain(|other| other != part);
         }
     }
+
     // In Kafka's hash table, later elements of a bucket come before earlier ones.
-    let capacity = sized_capacity(parts.len(), known.len());
-    let order = in_java_order(known.into_iter().rev(), capacity, &hash);
+    let capacity = sized_capacity(parts.len(), inserted.len());
+    let order = in_java_order(inserted.into_iter().rev(), capacity, &hash);
     fill(&order, sharing, &quotas, &mut sharers, &mut held);
     held
 }
 
-/// Gives each partition that has too few members to further members that have too few partitions, round-robin.
+/// Gives each partition with fewer than `sharing` members to members that are below their quota, in
+/// turn.
 fn fill<P: Copy + Ord>(
     parts: &[P],
     sharing: usize,
@@ -140,6 +166,7 @@ fn fill<P: Copy + Ord>(
     let mut unfilled: Vec<usize> =
         (0..held.len()).filter(|member| held[*member].len() < quotas[*member]).collect();
     let mut next = 0;
+
     for part in parts {
         let members = sharers.entry(*part).or_default();
         // Try each member with room once, skipping those that already have the partition.
@@ -148,16 +175,17 @@ fn fill<P: Copy + Ord>(
             next %= unfilled.len();
             let member = unfilled[next];
             if !members.insert(member) {
-                next = next + 1;
-                asked = asked + 1;
+                next += 1;
+                asked += 1;
                 continue;
             }
+
             held[member].push(*part);
             if held[member].len() >= quotas[member] {
                 unfilled.remove(next);
             } else {
-                next = next + 1;
-                asked = asked + 1;
+                next += 1;
+                asked += 1;
             }
         }
     }

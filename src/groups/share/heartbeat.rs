@@ -3,7 +3,7 @@
 //! The request is checked completely before anything is changed. The reply also says for which partitions the share
 //! coordinator must initialize state; the caller asks for it, and tells the group the result ([`super::request`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::assign;
@@ -14,7 +14,7 @@ use super::states::Partitions;
 use crate::machine::{Group, GroupMachine};
 use crate::modern::assign::{SpecMember, Target, java_order};
 use crate::modern::checks::{Sender, invalid, not_found};
-use crate::modern::hash::hash_of;
+use crate::modern::hash::hash_topics;
 use crate::modern::java::java_set_of_names;
 use crate::modern::member::LEAVING;
 use crate::modern::records::Change;
@@ -23,7 +23,7 @@ use crate::step::Step;
 use vltava_metadata::Image;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
-use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
 use vltava_protocol::wire::messages::share_group_heartbeat::{
     Assignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
@@ -59,6 +59,8 @@ fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
 }
 
 impl GroupMachine {
+    /// Handles ShareGroupHeartbeat. The reply may also ask the caller to have the state of
+    /// partitions initialized at the share coordinator.
     pub(super) fn share_heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
@@ -68,7 +70,7 @@ impl GroupMachine {
         let answer = match check(request) {
             Err(error) => Err(error),
             Ok(()) if request.member_epoch == LEAVING => self.share_leave(request, step),
-            Ok(()) => self.share_stay(heartbeat, step),
+            Ok(()) => self.share_join_or_stay(heartbeat, step),
         };
         let (response, initialize) = answer.unwrap_or_else(|error| {
             let response = ShareGroupHeartbeatResponse {
@@ -81,13 +83,15 @@ impl GroupMachine {
         ShareReply::Heartbeat { response, initialize }
     }
 
-    fn share_stay(
+    /// Handles the heartbeat of a member that joins or stays. A joining member creates a missing
+    /// group.
+    fn share_join_or_stay(
         &mut self,
         heartbeat: &ShareHeartbeat,
         step: &mut Step,
     ) -> Result<Answer, ApiError> {
-        self.check_stranger(&heartbeat.request.group_id, heartbeat.request.member_epoch)?;
         let request = &heartbeat.request;
+        self.check_member_from_other_cluster(&request.group_id, request.member_epoch)?;
         let group_id = request.group_id.as_str();
         let is_new = !self.groups.contains_key(group_id);
         if is_new {
@@ -97,12 +101,14 @@ impl GroupMachine {
             let id: Arc<str> = group_id.into();
             self.groups.insert(id.clone(), Group::Share(Box::new(ShareGroup::new(id))));
         }
+
         let members_on_node = self.members_on_node(step.now);
         let image = self.image.clone();
         let settings = step.settings.share.of_group(&image, group_id);
         let idle_ms = settings.common.idle_ms(members_on_node);
         let group = self.group_mut::<Share>(group_id)?;
         let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, idle_ms, step);
+
         // If the group was created for this failed heartbeat, drop it again: it has no records yet.
         if is_new && answer.is_err() {
             self.groups.remove(group_id);
@@ -126,6 +132,9 @@ impl GroupMachine {
 }
 
 impl ShareGroup {
+    /// Takes a member through the steps of a heartbeat ([`crate::modern`]). Returns the response,
+    /// and the request to initialize partitions that have no state yet. `idle_ms` is the heartbeat
+    /// interval while nothing changes.
     fn heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
@@ -137,30 +146,36 @@ impl ShareGroup {
         self.check_room(&request.member_id, None, inputs.settings.common.size_max)?;
         // Share group members report no partitions, so the ownership check always passes.
         self.check_sender(sender(request), |_| true)?;
+
         let before = self.member_or_new(&request.member_id);
         let subscription = updated(&before.profile, heartbeat);
         let has_changed = subscription.topics != before.profile.topics;
         self.store_profile(&before.id, subscription, step);
+
         let is_settled = !self.epochs.is_assignment_due();
-        let stateless = self.stateless(inputs, step.now);
-        let must_bump = has_changed
+        let stateless = self.partitions_without_state(inputs, step.now);
+        // A new epoch is also needed to repeat an initialization, and to assign partitions whose
+        // initialization has finished since the last assignment.
+        let must_raise = has_changed
             || self.was_asked_about(&stateless)
             || (is_settled && self.has_unassigned(inputs.image, step.now));
-        let has_bumped = self.bump_if(must_bump, inputs.image, step);
+        let has_raised = self.raise_epoch_if(must_raise, inputs.image, step);
         self.assign_if_due(inputs, step);
-        self.reconcile(&before.id, has_bumped, inputs.image, step);
+        self.reconcile(&before.id, has_raised, inputs.image, step);
         let initialize = self.initialize(stateless, step);
-        step.watch(&self.id, &before.id, inputs.settings.common.session_ms());
+        step.set_session_timer(&self.id, &before.id, inputs.settings.common.session_ms());
+
         let member = self.member(&before.id)?;
         let has_changed_recently = self.volatile.calls.are_open(step.now)
             || step.now.saturating_sub(self.changed_at) < RECENT_CHANGE_MS;
-        let is_full = request.member_epoch == 0 || request.subscribed_topic_names.is_some();
+        let is_full_request = request.member_epoch == 0 || request.subscribed_topic_names.is_some();
+        let has_assignment_changed = member.current.assigned != before.current.assigned;
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member.id.as_ref().into()),
             member_epoch: member.current.epoch,
             heartbeat_interval_ms: self.interval_ms(member, idle_ms, has_changed_recently),
-            assignment: (is_full || member.current.assigned != before.current.assigned)
-                .then(|| answer(member)),
+            assignment: (is_full_request || has_assignment_changed)
+                .then(|| assignment_for_response(member)),
             ..ShareGroupHeartbeatResponse::default()
         };
         Ok((response, initialize))
@@ -170,15 +185,19 @@ impl ShareGroup {
     /// being initialized again.
     fn assignable(&self, image: &Image, now: Millis) -> Partitions {
         let calls = &self.volatile.calls;
-        let topic = |name: &String| {
-            let topic = image.topics.by_name(name)?;
-            let state = self.own.states.initialized.get(&topic.id)?;
-            let is_free = |id: &i32| {
-                topic.partitions.get(*id).is_some() && !calls.may_begin((topic.id, *id), now)
-            };
-            Some((topic.id, state.partitions.iter().copied().filter(is_free).collect()))
-        };
-        self.own.topics.keys().filter_map(topic).collect_map()
+        self.specific
+            .topics
+            .keys()
+            .filter_map(|name| {
+                let topic = image.topics.by_name(name)?;
+                let state = self.specific.states.initialized.get(&topic.id)?;
+                let is_free = |id: &i32| {
+                    topic.partitions.get(*id).is_some()
+                        && !calls.may_be_initializing((topic.id, *id), now)
+                };
+                Some((topic.id, state.partitions.iter().copied().filter(is_free).collect()))
+            })
+            .collect_map()
     }
 
     /// Whether partitions can be assigned that the target assignment does not have.
@@ -187,28 +206,34 @@ impl ShareGroup {
         for (topic, partitions) in self.targets.values().flatten() {
             assigned.entry(*topic).or_default().extend(partitions);
         }
-        let is_assigned = |(topic, partitions): (&TopicId, &BTreeSet<i32>)| {
+        !self.assignable(image, now).iter().all(|(topic, partitions)| {
             partitions.is_empty()
-                || assigned.get(topic).is_some_and(|known| partitions.is_subset(known))
-        };
-        !self.assignable(image, now).iter().all(is_assigned)
+                || assigned.get(topic).is_some_and(|assigned| partitions.is_subset(assigned))
+        })
     }
 
-    /// Raises the group's epoch if `must` is set, or if its topics have changed. Returns whether it did.
-    pub(super) fn bump_if(&mut self, must: bool, image: &Image, step: &mut Step) -> bool {
-        if !must && self.is_fresh {
+    /// Raises the group's epoch if `must_raise` is set, or if the metadata of its topics has
+    /// changed. Returns whether it did.
+    pub(super) fn raise_epoch_if(
+        &mut self,
+        must_raise: bool,
+        image: &Image,
+        step: &mut Step,
+    ) -> bool {
+        if !must_raise && self.has_checked_topics {
             return false;
         }
-        self.is_fresh = true;
-        let hash = hash_of(self.own.topics.keys().map(String::as_str), image);
-        if !must && hash == self.epochs.metadata_hash {
+        self.has_checked_topics = true;
+        let hash = hash_topics(self.specific.topics.keys().map(String::as_str), image);
+        if !must_raise && hash == self.epochs.metadata_hash {
             return false;
         }
+
         self.write_epoch(self.epochs.group.saturating_add(1), hash, &mut step.out.records);
         self.changed_at = step.now;
         step.metrics.share_rebalances.add(1);
-        if !must {
-            step.tell_cause(&self.id, "its topics have changed");
+        if !must_raise {
+            step.record_rebalance_cause(&self.id, "its topics have changed");
         }
         true
     }
@@ -221,33 +246,41 @@ impl ShareGroup {
         {
             return;
         }
+
         let empty = Target::new();
-        let member = |member| spec_member(member, &self.targets, &empty, inputs.image);
-        let mut members: Vec<SpecMember<'_>> = self.members.values().map(member).collect();
+        let mut members: Vec<SpecMember<'_>> = self
+            .members
+            .values()
+            .map(|member| spec_member(member, &self.targets, &empty, inputs.image))
+            .collect();
         java_order(&mut members);
-        let is_homogeneous = self.own.topics.values().all(|count| *count == members.len());
+        let is_homogeneous = self.specific.topics.values().all(|count| *count == members.len());
         let assignable = self.assignable(inputs.image, step.now);
         let targets = assign::assign(&members, is_homogeneous, &assignable);
         let ids: Vec<Arc<str>> = members.iter().map(|member| member.id.into()).collect();
         self.store_targets(ids.into_iter().zip(targets), assign::NAME, step);
     }
 
-    /// Gives a member its target assignment.
-    fn reconcile(&mut self, member_id: &str, has_bumped: bool, image: &Image, step: &mut Step) {
+    /// Gives a member its target assignment at once, without topics that it no longer subscribes
+    /// to. `has_raised` says whether this heartbeat has raised the group's epoch.
+    fn reconcile(&mut self, member_id: &str, has_raised: bool, image: &Image, step: &mut Step) {
         let epoch = self.epochs.assignment;
         let Some(member) = self.members.get(member_id) else { return };
-        if !has_bumped && member.current.epoch == epoch {
+        if !has_raised && member.current.epoch == epoch {
             return;
         }
-        let is_subscribed = |topic: &TopicId| {
-            let name = image.topics.name(*topic);
-            name.is_some_and(|name| member.profile.topics.contains(name.as_ref()))
-        };
+
         let mut assigned = self.targets.get(member_id).cloned().unwrap_or_default();
-        assigned.retain(|topic, _| is_subscribed(topic));
+        assigned.retain(|topic, _| {
+            image
+                .topics
+                .name(*topic)
+                .is_some_and(|name| member.profile.topics.contains(name.as_ref()))
+        });
         let mut next = Current { assigned, ..member.current.clone() };
         if next.epoch != epoch {
-            (next.epoch, next.previous_epoch) = (epoch, next.epoch);
+            next.previous_epoch = next.epoch;
+            next.epoch = epoch;
         }
         if next != member.current {
             self.write(Change::Current(member.id.clone(), Some(next)), &mut step.out.records);
@@ -284,14 +317,11 @@ fn updated(before: &Subscription, heartbeat: &ShareHeartbeat) -> Subscription {
     }
 }
 
-fn answer(member: &Member) -> Assignment {
-    let topic = |(topic_id, partitions): (&TopicId, &BTreeSet<i32>)| TopicPartitions {
+fn assignment_for_response(member: &Member) -> Assignment {
+    let topics = member.current.assigned.iter().map(|(topic_id, partitions)| TopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.iter().copied().collect(),
         ..TopicPartitions::default()
-    };
-    Assignment {
-        topic_partitions: member.current.assigned.iter().map(topic).collect(),
-        ..Assignment::default()
-    }
+    });
+    Assignment { topic_partitions: topics.collect(), ..Assignment::default() }
 }

@@ -23,7 +23,7 @@ const UNKNOWN_START: Offset = -1;
 pub struct Outcome {
     /// The epoch of the request.
     pub epoch: i32,
-    /// The partitions that have state.
+    /// The partitions whose state was initialized.
     pub begun: Partitions,
     /// The partitions whose state was not initialized.
     pub refused: Partitions,
@@ -33,7 +33,7 @@ pub struct Outcome {
 
 impl ShareGroup {
     /// The partitions of the members' topics for which the share coordinator must initialize state now.
-    pub(super) fn stateless(
+    pub(super) fn partitions_without_state(
         &self,
         inputs: Inputs<'_>,
         now: Millis,
@@ -43,16 +43,20 @@ impl ShareGroup {
         let calls = &self.volatile.calls;
         let image = inputs.image;
         // State that is initialized during a deletion may be deleted too, or outlive its group.
-        if is_paused || calls.may_delete(now) {
+        if is_paused || calls.may_be_deleting(now) {
             return BTreeMap::new();
         }
+
         let retry_ms = Millis::from(inputs.settings.initialize_retry_interval_ms);
-        let topics = self.own.topics.keys().filter_map(|name| image.topics.by_name(name));
-        let missing = topics.filter_map(|topic| {
-            let is_waiting = |id| calls.awaits((topic.id, id), retry_ms, now);
-            Some((topic.id, self.own.states.missing(topic, is_waiting)?))
-        });
-        missing.collect_map()
+        self.specific
+            .topics
+            .keys()
+            .filter_map(|name| image.topics.by_name(name))
+            .filter_map(|topic| {
+                let is_waiting = |id| calls.awaits((topic.id, id), retry_ms, now);
+                Some((topic.id, self.specific.states.missing(topic, is_waiting)?))
+            })
+            .collect_map()
     }
 
     /// Whether the share coordinator was asked about one of these partitions in the group's present epoch. The next
@@ -61,7 +65,8 @@ impl ShareGroup {
         self.volatile.calls.had_epoch(&partitions_in(topics), self.epochs.group)
     }
 
-    /// Asks the share coordinator to initialize the state of these partitions.
+    /// Returns the request that initializes the `stateless` partitions, or `None` if there are
+    /// none.
     pub(super) fn initialize(
         &mut self,
         stateless: BTreeMap<TopicId, TopicState>,
@@ -70,25 +75,33 @@ impl ShareGroup {
         if stateless.is_empty() {
             return None;
         }
-        let starts = stateless.iter().map(|(id, topic)| {
-            // Start at offset 0 for a new partition of a known topic, and for a repeated request, as Kafka does:
-            // otherwise records written in the meantime would be skipped.
-            let start = if self.own.states.has_begun(*id) { 0 } else { UNKNOWN_START };
-            (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect_map())
-        });
-        let starts = starts.collect_map();
-        Some(self.ask_for(stateless, starts, step))
+
+        let starts = stateless
+            .iter()
+            .map(|(id, topic)| {
+                // Start at offset 0 for a new partition of a known topic, and for a repeated request, as Kafka does:
+                // otherwise records written in the meantime would be skipped.
+                let start = if self.specific.states.knows_topic(*id) { 0 } else { UNKNOWN_START };
+                (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect_map())
+            })
+            .collect_map();
+        Some(self.request_initialization(stateless, starts, step))
     }
 
-    /// Asks the share coordinator to initialize the state of partitions with these start offsets.
-    pub(super) fn ask_for(
+    /// Records that the partitions of `topics` are being initialized, and returns the request for
+    /// the share coordinator. `starts` has the start offset of each partition.
+    pub(super) fn request_initialization(
         &mut self,
         topics: BTreeMap<TopicId, TopicState>,
         starts: BTreeMap<TopicId, BTreeMap<PartitionId, Offset>>,
         step: &mut Step,
     ) -> InitializeShareGroupStateRequest {
-        self.volatile.calls.begin(&partitions_in(&topics), self.epochs.group, step.now);
-        self.own.states.ask_for(topics);
+        self.volatile.calls.record_initialization(
+            &partitions_in(&topics),
+            self.epochs.group,
+            step.now,
+        );
+        self.specific.states.mark_initializing(topics);
         self.write_states(&mut step.out.records);
         initialize_request(&self.id, self.epochs.group, starts)
     }
@@ -103,15 +116,19 @@ impl GroupMachine {
         let group_epoch = group.epochs.group;
         let begun = group.volatile.calls.answered(begun, epoch, group_epoch);
         let refused = group.volatile.calls.answered(refused, epoch, group_epoch);
-        let before = group.own.states.clone();
-        group.own.states.begin(&begun);
-        group.own.states.give_up(&refused);
-        if group.own.states != before {
+
+        let before = group.specific.states.clone();
+        group.specific.states.mark_initialized(&begun);
+        group.specific.states.stop_initializing(&refused);
+        if group.specific.states != before {
             group.write_states(&mut step.out.records);
         }
+
         if refused.is_empty() {
             return;
         }
+        // Try again after a pause, and with an epoch above that of any state that fenced the
+        // request.
         group.volatile.paused_until = step.now.saturating_add(PAUSE_MS);
         if let Some(state_epoch) = fenced_by.filter(|epoch| *epoch >= group.epochs.group) {
             group.raise_epoch(state_epoch.saturating_add(1), step);
@@ -129,20 +146,20 @@ fn initialize_request(
     state_epoch: i32,
     starts: BTreeMap<TopicId, BTreeMap<PartitionId, Offset>>,
 ) -> InitializeShareGroupStateRequest {
-    let partition = |(partition, start_offset)| PartitionData {
-        partition,
-        state_epoch,
-        start_offset,
-        ..PartitionData::default()
-    };
-    let topic = |(topic_id, partitions): (_, BTreeMap<PartitionId, Offset>)| InitializeStateData {
-        topic_id,
-        partitions: partitions.into_iter().map(partition).collect(),
-        ..InitializeStateData::default()
-    };
+    let topics =
+        starts.into_iter().map(|(topic_id, partitions)| {
+            let partitions = partitions.into_iter().map(|(partition, start_offset)| {
+                PartitionData { partition, state_epoch, start_offset, ..PartitionData::default() }
+            });
+            InitializeStateData {
+                topic_id,
+                partitions: partitions.collect(),
+                ..InitializeStateData::default()
+            }
+        });
     InitializeShareGroupStateRequest {
         group_id: group_id.into(),
-        topics: starts.into_iter().map(topic).collect(),
+        topics: topics.collect(),
         ..InitializeShareGroupStateRequest::default()
     }
 }

@@ -1,7 +1,7 @@
 //! AlterShareGroupOffsets, DeleteShareGroupOffsets, and the deletion of a group's state. All of them need a group
 //! without members and without open requests to the share coordinator, where the offsets are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::protocol::{Share, ShareGroup};
@@ -31,12 +31,13 @@ impl GroupMachine {
         if group.members.is_empty() { Ok(group) } else { Err(ErrorCode::NonEmptyGroup.into()) }
     }
 
-    /// A share group without members and without open requests to the share coordinator, which may reorder requests, so
-    /// that a later one would be overwritten.
+    /// Finds a share group that has no members and no open requests to the share coordinator. That
+    /// coordinator may reorder requests, so an open request could overwrite the result of a new
+    /// one.
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS`: clients retry after a backoff.
-    fn quiet_share_group(
+    fn idle_share_group(
         &mut self,
         group_id: &str,
         step: &Step,
@@ -51,11 +52,13 @@ impl GroupMachine {
     /// The group's partitions that have state at the share coordinator.
     pub(super) fn share_partitions(&self, group_id: &str) -> Partitions {
         let Some(Group::Share(group)) = self.groups.get(group_id) else { return Partitions::new() };
-        let topics = group.own.states.initialized.iter();
+        let topics = group.specific.states.initialized.iter();
         topics.map(|(id, topic)| (*id, topic.partitions.clone())).collect_map()
     }
 
-    /// Sets where a group begins to read. A group that does not exist is created.
+    /// Handles AlterShareGroupOffsets, which sets where a group begins to read. A missing group is
+    /// created. The offsets are stored at the share coordinator, so the reply has the request that
+    /// initializes the partitions again.
     pub(super) fn alter_share_offsets(
         &mut self,
         request: &AlterShareGroupOffsetsRequest,
@@ -67,7 +70,7 @@ impl GroupMachine {
             let id: Arc<str> = request.group_id.as_str().into();
             self.groups.insert(id.clone(), Group::Share(Box::new(ShareGroup::new(id))));
         }
-        let group = match self.quiet_share_group(&request.group_id, step) {
+        let group = match self.idle_share_group(&request.group_id, step) {
             Ok(group) => group,
             Err(error) => {
                 let response = AlterShareGroupOffsetsResponse {
@@ -78,6 +81,7 @@ impl GroupMachine {
                 return ShareReply::AlterOffsets { response, initialize: None };
             }
         };
+
         let mut response = AlterShareGroupOffsetsResponse::default();
         let mut starts: BTreeMap<TopicId, BTreeMap<PartitionId, Offset>> = BTreeMap::new();
         let mut wanted: BTreeMap<TopicId, TopicState> = BTreeMap::new();
@@ -90,35 +94,41 @@ impl GroupMachine {
             };
             for partition in &requested.partitions {
                 let index = partition.partition_index;
-                let found = topic.filter(|topic| topic.partitions.get(index).is_some());
-                if let Some(topic) = found {
-                    starts.entry(topic.id).or_default().insert(index, partition.start_offset);
-                    let state = wanted.entry(topic.id).or_default();
-                    state.name = requested.topic_name.clone();
-                    state.partitions.insert(index);
-                }
-                let code = match found {
-                    Some(_) => ErrorCode::None,
-                    None => ErrorCode::UnknownTopicOrPartition,
+                let Some(topic) = topic.filter(|topic| topic.partitions.get(index).is_some())
+                else {
+                    answered
+                        .partitions
+                        .push(partition_response(index, ErrorCode::UnknownTopicOrPartition));
+                    continue;
                 };
-                answered.partitions.push(altered(index, code));
+                starts.entry(topic.id).or_default().insert(index, partition.start_offset);
+                let state = wanted.entry(topic.id).or_default();
+                state.name = requested.topic_name.clone();
+                state.partitions.insert(index);
+                answered.partitions.push(partition_response(index, ErrorCode::None));
             }
             response.responses.push(answered);
         }
-        let initialize = (!wanted.is_empty()).then(|| {
-            if group.was_asked_about(&wanted) {
-                group.raise_epoch(group.epochs.group.saturating_add(1), step);
+
+        if wanted.is_empty() {
+            // A group that was just created has no records yet, so it can be dropped without
+            // tombstones.
+            if is_new {
+                self.groups.remove(request.group_id.as_str());
             }
-            group.ask_for(wanted, starts, step)
-        });
-        // A group with records must not be dropped without tombstones, or the next shard would load it again.
-        if is_new && initialize.is_none() {
-            self.groups.remove(request.group_id.as_str());
+            return ShareReply::AlterOffsets { response, initialize: None };
         }
+
+        // Each request for a partition needs a higher epoch than the one before.
+        if group.was_asked_about(&wanted) {
+            group.raise_epoch(group.epochs.group.saturating_add(1), step);
+        }
+        let initialize = Some(group.request_initialization(wanted, starts, step));
         ShareReply::AlterOffsets { response, initialize }
     }
 
-    /// Finds the share coordinator state to delete for the topics whose offsets are being deleted.
+    /// Handles DeleteShareGroupOffsets: marks the state of the requested topics for deletion. The
+    /// reply has the request for the share coordinator, and the errors of topics without state.
     pub(super) fn delete_share_offsets(
         &mut self,
         request: &DeleteShareGroupOffsetsRequest,
@@ -126,7 +136,7 @@ impl GroupMachine {
     ) -> ShareReply {
         let image = self.image.clone();
         let mut response = DeleteShareGroupOffsetsResponse::default();
-        let group = match self.quiet_share_group(&request.group_id, step) {
+        let group = match self.idle_share_group(&request.group_id, step) {
             Ok(group) => group,
             Err(error) => {
                 response.error_code = error.code.code();
@@ -134,15 +144,17 @@ impl GroupMachine {
                 return ShareReply::DeleteOffsets { response, delete: None };
             }
         };
+
         let mut partitions = Partitions::new();
         for requested in &request.topics {
             let topic = image.topics.id(&requested.topic_name);
-            let found =
-                topic.and_then(|topic| Some((topic, group.own.states.delete(topic, &image)?)));
-            if let Some((topic, found)) = found {
-                partitions.insert(topic, found);
+            if let Some(topic) = topic
+                && let Some(with_state) = group.specific.states.delete(topic, &image)
+            {
+                partitions.insert(topic, with_state);
                 continue;
             }
+
             let code = ErrorCode::UnknownTopicOrPartition;
             let text = match topic {
                 Some(_) => "There is no offset information to delete.",
@@ -155,8 +167,9 @@ impl GroupMachine {
                 ..DeleteShareGroupOffsetsResponseTopic::default()
             });
         }
+
         if !partitions.is_empty() {
-            group.volatile.calls.delete(partitions.keys().copied(), step.now);
+            group.volatile.calls.record_deletion(partitions.keys().copied(), step.now);
             group.write_states(&mut step.out.records);
         }
         ShareReply::DeleteOffsets {
@@ -169,16 +182,17 @@ impl GroupMachine {
     pub(super) fn share_offsets_deleted(
         &mut self,
         group_id: &str,
-        (deleted, kept): (&[TopicId], &[TopicId]),
+        deleted: &[TopicId],
+        kept: &[TopicId],
         step: &mut Step,
     ) {
         let Ok(group) = self.group_mut::<Share>(group_id) else { return };
         for topic in deleted.iter().chain(kept) {
-            group.volatile.calls.deleted(*topic);
+            group.volatile.calls.deletion_answered(*topic);
         }
-        let before = group.own.states.deleting.len();
-        group.own.states.deleting.retain(|topic, _| !deleted.contains(topic));
-        if group.own.states.deleting.len() != before {
+        let before = group.specific.states.deleting.len();
+        group.specific.states.deleting.retain(|topic, _| !deleted.contains(topic));
+        if group.specific.states.deleting.len() != before {
             group.write_states(&mut step.out.records);
         }
     }
@@ -186,24 +200,28 @@ impl GroupMachine {
     /// Finds the share coordinator state to delete before the group is deleted. Only share groups have any.
     pub(super) fn prepare_share_deletion(&mut self, group_id: &str, step: &mut Step) -> ShareReply {
         let image = self.image.clone();
-        let group = match self.quiet_share_group(group_id, step) {
+        let group = match self.idle_share_group(group_id, step) {
             Ok(group) => group,
             Err(error) if error.code == ErrorCode::GroupIdNotFound => {
                 return ShareReply::PrepareDeletion(None);
             }
             Err(error) => return ShareReply::Refused(error.code),
         };
-        let before = group.own.states.clone();
-        let partitions = group.own.states.delete_all(&image);
-        group.volatile.calls.delete(partitions.keys().copied(), step.now);
-        if group.own.states != before {
+
+        let before = group.specific.states.clone();
+        let partitions = group.specific.states.delete_all(&image);
+        group.volatile.calls.record_deletion(partitions.keys().copied(), step.now);
+        if group.specific.states != before {
             group.write_states(&mut step.out.records);
         }
         ShareReply::PrepareDeletion(delete_request(group_id, partitions))
     }
 }
 
-fn altered(partition_index: i32, code: ErrorCode) -> AlterShareGroupOffsetsResponsePartition {
+fn partition_response(
+    partition_index: i32,
+    code: ErrorCode,
+) -> AlterShareGroupOffsetsResponsePartition {
     AlterShareGroupOffsetsResponsePartition {
         partition_index,
         error_code: code.code(),
@@ -212,16 +230,23 @@ fn altered(partition_index: i32, code: ErrorCode) -> AlterShareGroupOffsetsRespo
     }
 }
 
+/// The request that deletes the state of `partitions`, or `None` if there are none.
 fn delete_request(group_id: &str, partitions: Partitions) -> Option<DeleteShareGroupStateRequest> {
-    let partition = |partition| PartitionData { partition, ..PartitionData::default() };
-    let topic = |(topic_id, partitions): (_, BTreeSet<PartitionId>)| DeleteStateData {
+    if partitions.is_empty() {
+        return None;
+    }
+
+    let topics = partitions.into_iter().map(|(topic_id, partitions)| DeleteStateData {
         topic_id,
-        partitions: partitions.into_iter().map(partition).collect(),
+        partitions: partitions
+            .into_iter()
+            .map(|partition| PartitionData { partition, ..PartitionData::default() })
+            .collect(),
         ..DeleteStateData::default()
-    };
-    (!partitions.is_empty()).then(|| DeleteShareGroupStateRequest {
+    });
+    Some(DeleteShareGroupStateRequest {
         group_id: group_id.into(),
-        topics: partitions.into_iter().map(topic).collect(),
+        topics: topics.collect(),
         ..DeleteShareGroupStateRequest::default()
     })
 }

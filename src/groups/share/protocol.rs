@@ -74,7 +74,7 @@ impl ShareGroup {
 
     /// Writes the partitions with state at the share coordinator as they are now.
     pub(crate) fn write_states(&self, out: &mut Vec<StoredRecord>) {
-        out.push(records::states(&self.id, Some(records::write_states(&self.own.states))));
+        out.push(records::states(&self.id, Some(records::write_states(&self.specific.states))));
     }
 }
 
@@ -97,9 +97,9 @@ impl Protocol for Share {
         (&profile.client_id, &profile.client_host)
     }
 
-    fn count(&mut self, profile: &Subscription, is_more: bool) {
+    fn count(&mut self, profile: &Subscription, is_added: bool) {
         for name in &profile.topics {
-            recount(&mut self.topics, name, is_more);
+            recount(&mut self.topics, name, is_added);
         }
     }
 
@@ -108,17 +108,17 @@ impl Protocol for Share {
     }
 
     fn is_subscribed(group: &ShareGroup, topic: &str) -> bool {
-        group.own.topics.contains_key(topic)
+        group.specific.topics.contains_key(topic)
     }
 
     fn members_left(group: &mut ShareGroup, image: &Image, step: &mut Step) {
-        group.bump_if(true, image, step);
+        group.raise_epoch_if(true, image, step);
     }
 
     fn topics_changed(group: &mut ShareGroup, before: &Image, image: &Image, step: &mut Step) {
-        group.volatile.calls.inherit(&group.own.states, step.now);
-        group.volatile.calls.keep(|topic| image.topics.by_id(topic).is_some());
-        if group.own.states.forget_deleted(before, image) {
+        group.volatile.calls.inherit(&group.specific.states, step.now);
+        group.volatile.calls.retain_topics(|topic| image.topics.by_id(topic).is_some());
+        if group.specific.states.forget_deleted(before, image) {
             group.write_states(&mut step.out.records);
         }
     }
@@ -139,12 +139,16 @@ impl Protocol for Share {
             }
             (GroupKey::ShareGroupMetadata(_), None) => return false,
             (_, Some(GroupValue::ShareGroupStatePartitionMetadata(value))) => {
-                group.own.states = records::read_states(value);
+                group.specific.states = records::read_states(value);
             }
             (GroupKey::ShareGroupStatePartitionMetadata(_), None) => {
-                group.own.states = States::default();
+                group.specific.states = States::default();
             }
-            (key, value) => records::decode(key, value).into_iter().for_each(|it| group.apply(it)),
+            (key, value) => {
+                if let Some(change) = records::decode(key, value) {
+                    group.apply(change);
+                }
+            }
         }
         true
     }

@@ -102,41 +102,47 @@ fn read_current(value: ShareGroupCurrentMemberAssignmentValue) -> Current {
 
 /// Writes the partitions with state at the share coordinator.
 pub(super) fn write_states(states: &States) -> ShareGroupStatePartitionMetadataValue {
-    let write = |topics: &BTreeMap<TopicId, TopicState>| {
-        let topic = |(topic_id, topic): (&TopicId, &TopicState)| TopicPartitionsInfo {
-            topic_id: *topic_id,
-            topic_name: topic.name.clone(),
-            partitions: topic.partitions.iter().copied().collect(),
-            ..Default::default()
-        };
-        topics.iter().map(topic).collect()
-    };
     let deleting = states.deleting.iter().map(|(topic_id, name)| ShareTopicInfo {
         topic_id: *topic_id,
         topic_name: name.clone(),
         ..Default::default()
     });
     ShareGroupStatePartitionMetadataValue {
-        initializing_topics: write(&states.initializing),
-        initialized_topics: write(&states.initialized),
+        initializing_topics: write_topics(&states.initializing),
+        initialized_topics: write_topics(&states.initialized),
         deleting_topics: deleting.collect(),
         ..Default::default()
     }
 }
 
-/// Reads the partitions with state at the share coordinator.
-pub(super) fn read_states(value: ShareGroupStatePartitionMetadataValue) -> States {
-    let read = |topics: Vec<TopicPartitionsInfo>| {
-        let topic = |topic: TopicPartitionsInfo| {
+fn write_topics(topics: &BTreeMap<TopicId, TopicState>) -> Vec<TopicPartitionsInfo> {
+    topics
+        .iter()
+        .map(|(topic_id, topic)| TopicPartitionsInfo {
+            topic_id: *topic_id,
+            topic_name: topic.name.clone(),
+            partitions: topic.partitions.iter().copied().collect(),
+            ..Default::default()
+        })
+        .collect()
+}
+
+fn read_topics(topics: Vec<TopicPartitionsInfo>) -> BTreeMap<TopicId, TopicState> {
+    topics
+        .into_iter()
+        .map(|topic| {
             let partitions = topic.partitions.into_iter().collect();
             (topic.topic_id, TopicState { name: topic.topic_name, partitions })
-        };
-        topics.into_iter().map(topic).collect_map()
-    };
+        })
+        .collect_map()
+}
+
+/// Reads the partitions with state at the share coordinator.
+pub(super) fn read_states(value: ShareGroupStatePartitionMetadataValue) -> States {
     let deleting = value.deleting_topics.into_iter();
     States {
-        initializing: read(value.initializing_topics),
-        initialized: read(value.initialized_topics),
+        initializing: read_topics(value.initializing_topics),
+        initialized: read_topics(value.initialized_topics),
         deleting: deleting.map(|topic| (topic.topic_id, topic.topic_name)).collect_map(),
     }
 }

@@ -117,7 +117,7 @@ impl ShareRequest {
         matches!(self, Self::AlterOffsets(_) | Self::DeleteOffsets(_))
     }
 
-    /// The minimal size of the records that the request writes.
+    /// A lower bound for the size in bytes of the records that the request writes.
     pub(crate) fn written_bytes(&self) -> usize {
         let Self::Heartbeat(heartbeat) = self else { return 0 };
         let topics = heartbeat.request.subscribed_topic_names.iter().flatten();
@@ -143,7 +143,7 @@ impl GroupMachine {
             ShareRequest::AlterOffsets(request) => self.alter_share_offsets(&request, step),
             ShareRequest::DeleteOffsets(request) => self.delete_share_offsets(&request, step),
             ShareRequest::OffsetsDeleted { group_id, deleted, kept } => {
-                self.share_offsets_deleted(&group_id, (&deleted, &kept), step);
+                self.share_offsets_deleted(&group_id, &deleted, &kept, step);
                 ShareReply::Done
             }
             ShareRequest::PrepareDeletion { group_id } => {

@@ -93,12 +93,13 @@ impl ShareSettings {
 
     /// These settings with the group's own values, within the broker's limits.
     pub fn of_group(mut self, image: &Image, group_id: &str) -> Self {
-        let Some(own) = image.configs.get(ResourceType::GROUP, group_id) else { return self };
-        self.common = self.common.of_group(GroupKind::Share, image, group_id);
-        self.record_lock_duration_ms.read(own, "share.record.lock.duration.ms");
-        self.delivery_count_limit.read(own, "share.delivery.count.limit");
-        self.partition_max_record_locks.read(own, "share.partition.max.record.locks");
-        let text = |name: &str| own.get(name).map(|text| text.trim());
+        let Some(overrides) = image.configs.get(ResourceType::GROUP, group_id) else { return self };
+        self.common = self.common.with_group_overrides(GroupKind::Share, image, group_id);
+        self.record_lock_duration_ms.read(overrides, "share.record.lock.duration.ms");
+        self.delivery_count_limit.read(overrides, "share.delivery.count.limit");
+        self.partition_max_record_locks.read(overrides, "share.partition.max.record.locks");
+
+        let text = |name: &str| overrides.get(name).map(|text| text.trim());
         let reset = text("share.auto.offset.reset").and_then(OffsetReset::parse);
         self.auto_offset_reset = reset.unwrap_or(self.auto_offset_reset);
         if let Some(level) = text("share.isolation.level") {

@@ -37,28 +37,34 @@ pub(crate) struct States {
 }
 
 impl States {
-    /// The partitions of `topic` that are neither initialized nor initializing.
+    /// The partitions of `topic` that are not initialized and for which `is_waiting` is false, or
+    /// `None` if there are none.
     pub(crate) fn missing(
         &self,
         topic: &TopicImage,
         is_waiting: impl Fn(PartitionId) -> bool,
     ) -> Option<TopicState> {
-        let known = self.initialized.get(&topic.id);
-        let has_state = |id: &PartitionId| known.is_some_and(|known| known.partitions.contains(id));
-        let is_missing = |id: &PartitionId| !has_state(id) && !is_waiting(*id);
-        let partitions: BTreeSet<PartitionId> =
-            topic.partitions.iter().map(|(id, _)| id).filter(is_missing).collect();
+        let initialized = self.initialized.get(&topic.id);
+        let partitions: BTreeSet<PartitionId> = topic
+            .partitions
+            .iter()
+            .map(|(id, _)| id)
+            .filter(|id| {
+                !initialized.is_some_and(|initialized| initialized.partitions.contains(id))
+            })
+            .filter(|id| !is_waiting(*id))
+            .collect();
         let name = topic.name.as_ref().into();
         (!partitions.is_empty()).then_some(TopicState { name, partitions })
     }
 
     /// Whether any partition of the topic is initialized or initializing.
-    pub(crate) fn has_begun(&self, topic: TopicId) -> bool {
+    pub(crate) fn knows_topic(&self, topic: TopicId) -> bool {
         self.initialized.contains_key(&topic) || self.initializing.contains_key(&topic)
     }
 
     /// Records a request to initialize the state of these partitions.
-    pub(crate) fn ask_for(&mut self, topics: BTreeMap<TopicId, TopicState>) {
+    pub(crate) fn mark_initializing(&mut self, topics: BTreeMap<TopicId, TopicState>) {
         for (id, topic) in topics {
             self.deleting.remove(&id);
             add(&mut self.initializing, id, topic);
@@ -67,20 +73,20 @@ impl States {
 
     /// Marks these partitions as initialized. Those that were not initializing are left out: their state may have been
     /// deleted since.
-    pub(crate) fn begin(&mut self, partitions: &Partitions) {
+    pub(crate) fn mark_initialized(&mut self, partitions: &Partitions) {
         for (id, partitions) in partitions {
             let Some(waiting) = self.initializing.get(id) else { continue };
-            let begun = waiting.partitions.intersection(partitions).copied().collect();
-            let begun = TopicState { name: waiting.name.clone(), partitions: begun };
-            if !begun.partitions.is_empty() {
-                add(&mut self.initialized, *id, begun);
+            let initialized = waiting.partitions.intersection(partitions).copied().collect();
+            let initialized = TopicState { name: waiting.name.clone(), partitions: initialized };
+            if !initialized.partitions.is_empty() {
+                add(&mut self.initialized, *id, initialized);
             }
         }
-        self.give_up(partitions);
+        self.stop_initializing(partitions);
     }
 
     /// Stops waiting for the initialization of these partitions.
-    pub(crate) fn give_up(&mut self, partitions: &Partitions) {
+    pub(crate) fn stop_initializing(&mut self, partitions: &Partitions) {
         for (id, partitions) in partitions {
             if let Some(topic) = self.initializing.get_mut(id) {
                 topic.partitions.retain(|partition| !partitions.contains(partition));
@@ -96,49 +102,61 @@ impl States {
         let exists = |id: &TopicId| {
             image.topics.by_id(*id).is_some() || (is_old && before.topics.by_id(*id).is_none())
         };
-        let before = self.initializing.len() + self.initialized.len() + self.deleting.len();
+
+        let count_before = self.topic_count();
         self.initializing.retain(|id, _| exists(id));
         self.initialized.retain(|id, _| exists(id));
         self.deleting.retain(|id, _| exists(id));
-        before != self.initializing.len() + self.initialized.len() + self.deleting.len()
+        self.topic_count() != count_before
+    }
+
+    fn topic_count(&self) -> usize {
+        self.initializing.len() + self.initialized.len() + self.deleting.len()
     }
 
     /// For a group deletion: marks the state of all partitions as to be deleted, and returns those partitions.
     pub(crate) fn delete_all(&mut self, image: &Image) -> Partitions {
-        let mut all = Partitions::new();
+        let mut to_delete = Partitions::new();
         for (id, topic) in self.initialized.iter().chain(&self.initializing) {
-            all.entry(*id).or_default().extend(&topic.partitions);
+            to_delete.entry(*id).or_default().extend(&topic.partitions);
         }
+        // Only the names of topics in an unfinished deletion are stored, so take all their
+        // partitions.
         for id in self.deleting.keys() {
-            all.entry(*id).or_default().extend(partitions_of(*id, image));
+            to_delete.entry(*id).or_default().extend(partitions_of(*id, image));
         }
-        let known = std::mem::take(&mut self.initialized)
+
+        let with_state = std::mem::take(&mut self.initialized)
             .into_iter()
             .chain(std::mem::take(&mut self.initializing));
-        self.deleting.extend(known.map(|(id, topic)| (id, topic.name)));
-        all.retain(|_, partitions| !partitions.is_empty());
-        all
+        self.deleting.extend(with_state.map(|(id, topic)| (id, topic.name)));
+        to_delete.retain(|_, partitions| !partitions.is_empty());
+        to_delete
     }
 
-    /// The partitions of one topic whose state is to be deleted; none if it has no state.
+    /// Marks the state of a topic as to be deleted, and returns its partitions; none if it has no
+    /// state.
     pub(crate) fn delete(
         &mut self,
         topic: TopicId,
         image: &Image,
     ) -> Option<BTreeSet<PartitionId>> {
-        if let Some(mut known) = self.initialized.remove(&topic) {
+        if let Some(mut state) = self.initialized.remove(&topic) {
             let waiting = self.initializing.remove(&topic);
-            known.partitions.extend(waiting.into_iter().flat_map(|waiting| waiting.partitions));
-            self.deleting.insert(topic, known.name);
-            return Some(known.partitions);
+            state.partitions.extend(waiting.into_iter().flat_map(|waiting| waiting.partitions));
+            self.deleting.insert(topic, state.name);
+            return Some(state.partitions);
         }
         self.deleting.contains_key(&topic).then(|| partitions_of(topic, image).collect())
     }
 }
 
 fn partitions_of(topic: TopicId, image: &Image) -> impl Iterator<Item = PartitionId> {
-    let found = image.topics.by_id(topic);
-    found.into_iter().flat_map(|topic| topic.partitions.iter().map(|(id, _)| id))
+    image
+        .topics
+        .by_id(topic)
+        .into_iter()
+        .flat_map(|topic| topic.partitions.iter().map(|(id, _)| id))
 }
 
 fn add(topics: &mut BTreeMap<TopicId, TopicState>, id: TopicId, more: TopicState) {

@@ -8,7 +8,7 @@ use super::configure::{ConfiguredTopology, configure};
 use super::heartbeat::Inputs;
 use super::protocol::{StreamsGroup, TaskOffsets};
 use super::topology::Topology;
-use crate::modern::hash::hash_of;
+use crate::modern::hash::hash_topics;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
 
@@ -27,7 +27,8 @@ pub(super) struct Checked {
 }
 
 impl StreamsGroup {
-    /// Checks a request against the group.
+    /// Checks a heartbeat's sender, topology and tasks against the group, without changing
+    /// anything.
     pub(super) fn check(
         &self,
         request: &StreamsGroupHeartbeatRequest,
@@ -38,16 +39,18 @@ impl StreamsGroup {
             self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
         }
         let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
+
+        // Resolve the topology against the topics again, unless neither has changed.
         let topology = self.agreed_topology(request)?;
-        let is_known = self.has_topology(&topology);
-        let fresh = self.configured().filter(|_| self.is_fresh && is_known);
-        let (configured, metadata_hash) = match fresh {
-            Some(configured) => (configured.clone(), self.epochs.metadata_hash),
-            None => {
-                let hash = hash_of(topology.required_topics().into_iter(), inputs.image);
+        let is_unchanged = self.has_checked_topics && self.has_topology(&topology);
+        let (configured, metadata_hash) = match self.configured() {
+            Some(configured) if is_unchanged => (configured.clone(), self.epochs.metadata_hash),
+            _ => {
+                let hash = hash_topics(topology.required_topics().into_iter(), inputs.image);
                 (Arc::new(configure(&topology, inputs.image)?), hash)
             }
         };
+
         check_tasks(request, &configured)?;
         let offsets = self.updated_offsets(request, &configured)?;
         Ok(Checked { replaced, topology, configured, metadata_hash, offsets })
@@ -55,7 +58,7 @@ impl StreamsGroup {
 
     /// Whether this is the group's own topology, and not one that a request brings.
     pub(super) fn has_topology(&self, topology: &Arc<Topology>) -> bool {
-        self.own.topology.as_ref().is_some_and(|known| Arc::ptr_eq(known, topology))
+        self.specific.topology.as_ref().is_some_and(|current| Arc::ptr_eq(current, topology))
     }
 
     /// The topology to use: the group's, or the request's if the group has none. An empty group also accepts a
@@ -64,16 +67,16 @@ impl StreamsGroup {
         &self,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<Arc<Topology>, ApiError> {
-        let sent = request.topology.as_ref().map(Topology::of_request).transpose()?;
-        match (&self.own.topology, sent) {
+        let sent = request.topology.as_ref().map(Topology::from_request).transpose()?;
+        match (&self.specific.topology, sent) {
             (None, Some(sent)) => Ok(Arc::new(sent)),
-            (Some(known), Some(sent)) if self.members.is_empty() && **known != sent => {
+            (Some(current), Some(sent)) if self.members.is_empty() && **current != sent => {
                 Ok(Arc::new(sent))
             }
-            (Some(known), Some(sent)) if known.epoch <= sent.epoch && **known != sent => Err(
+            (Some(current), Some(sent)) if current.epoch <= sent.epoch && **current != sent => Err(
                 ApiError::new(ErrorCode::InvalidRequest, "Topology updates are not supported yet."),
             ),
-            (Some(known), _) => Ok(known.clone()),
+            (Some(current), _) => Ok(current.clone()),
             // Cannot happen: every group gets its topology with its first member.
             (None, None) => Err(ErrorCode::UnknownServerError.into()),
         }
@@ -88,8 +91,8 @@ impl StreamsGroup {
         if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return Ok(None);
         }
-        let known = self.volatile.offsets.get(request.member_id.as_str());
-        let mut offsets = known.cloned().unwrap_or_default();
+        let earlier = self.volatile.offsets.get(request.member_id.as_str());
+        let mut offsets = earlier.cloned().unwrap_or_default();
         if let Some(reported) = &request.task_offsets {
             offsets.offsets = read_offsets(reported, configured)?;
         }

@@ -41,10 +41,12 @@ pub(super) fn answer(
     let member = group.member(&request.member_id)?;
     let has_moved = member.current.assigned != outcome.before.current.assigned;
     let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
-    if has_new_endpoint || ((has_moved || outcome.is_replaced) && member.profile.endpoint.is_some())
-    {
+    let serves_other_partitions =
+        (has_moved || outcome.is_replaced) && member.profile.endpoint.is_some();
+    if has_new_endpoint || serves_other_partitions {
         group.volatile.endpoint_epoch = group.volatile.endpoint_epoch.wrapping_add(1);
     }
+
     let member = group.member(&request.member_id)?;
     let endpoint_epoch = group.volatile.endpoint_epoch;
     let mut response = StreamsGroupHeartbeatResponse {
@@ -59,43 +61,55 @@ pub(super) fn answer(
             .then(|| endpoints(group, inputs.image)),
         ..StreamsGroupHeartbeatResponse::default()
     };
+
     // The assignment is sent on a join and after a change. It is also sent again if the member reports tasks that
     // differ from those of its epoch, which means that a response was lost.
     let assigned = &member.current.assigned;
-    let is_behind = owned(request).is_some_and(|reported| !assigned.is(&reported));
+    let is_behind = owned(request).is_some_and(|reported| !assigned.equals(&reported));
     if request.member_epoch == 0 || has_moved || is_behind {
         response.active_tasks = Some(task_ids(assigned.active.keys()));
         response.standby_tasks = Some(task_ids(&assigned.standby));
         response.warmup_tasks = Some(task_ids(&assigned.warmup));
     }
+
     let missing = group.configured().map(|configured| configured.missing.clone());
     Ok(StreamsAnswer { response, missing: missing.unwrap_or_default() })
 }
 
 fn task_ids<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<TaskIds> {
-    let ids =
-        |(subtopology_id, partitions)| TaskIds { subtopology_id, partitions, ..TaskIds::default() };
-    grouped(tasks).into_iter().map(ids).collect()
+    grouped(tasks)
+        .into_iter()
+        .map(|(subtopology_id, partitions)| TaskIds {
+            subtopology_id,
+            partitions,
+            ..TaskIds::default()
+        })
+        .collect()
 }
 
 /// The heartbeat interval: short for a member with a pending change, and for all just after a change; otherwise as
 /// configured. Also as configured while source topics are missing: clients give up after two intervals.
 fn interval_ms(group: &StreamsGroup, member: &Member, inputs: Inputs<'_>, now: Millis) -> i32 {
-    const SOON_MS: (i32, i32) = (100, 500);
+    const SHORT_MS_MIN: i32 = 100;
+    const SHORT_MS_MAX: i32 = 500;
     let configured_ms = inputs.settings.common.heartbeat_interval_ms.value;
     let problem = group.configured().and_then(|configured| configured.problem.as_ref());
-    let is_hopeless = problem.is_some_and(|one| one.status != Status::MissingInternalTopics);
+    // Missing internal topics are being created. Other problems last until the user acts.
+    let needs_user = problem.is_some_and(|problem| problem.status != Status::MissingInternalTopics);
     let is_settled = !group.volatile.is_delayed
         && group.state() != State::NotReady
         && group.is_settled(member)
         && !has_changed_recently(group.changed_at, now);
-    if is_hopeless || is_settled {
+    if needs_user || is_settled {
         return configured_ms;
     }
-    let fair = i32::try_from(group.members.len()).unwrap_or(i32::MAX);
-    fair.clamp(SOON_MS.0, SOON_MS.1).min(configured_ms)
+
+    let scaled_ms = i32::try_from(group.members.len()).unwrap_or(i32::MAX);
+    scaled_ms.clamp(SHORT_MS_MIN, SHORT_MS_MAX).min(configured_ms)
 }
 
+/// Lists what a member must be told besides its tasks: a stale topology, why tasks are not
+/// assigned, a request to shut down, and missing client tags. `version` is that of the request.
 fn statuses(
     group: &StreamsGroup,
     member: &Member,
@@ -103,19 +117,23 @@ fn statuses(
     version: i16,
     inputs: Inputs<'_>,
 ) -> Vec<SentStatus> {
-    let mut all = Vec::new();
+    let mut statuses = Vec::new();
     let mut add = |status: Status, status_detail: String| {
         let status_code = status.code();
-        all.push(SentStatus { status_code, status_detail, ..SentStatus::default() });
+        statuses.push(SentStatus { status_code, status_detail, ..SentStatus::default() });
     };
+
     let epoch = member.profile.topology_epoch;
-    if let Some(topology) = group.own.topology.as_ref().filter(|topology| epoch < topology.epoch) {
+    if let Some(topology) =
+        group.specific.topology.as_ref().filter(|topology| epoch < topology.epoch)
+    {
         let text = format!(
             "This member runs the topology of epoch {epoch}, and the group is at {}.",
             topology.epoch
         );
         add(Status::StaleTopology, text);
     }
+
     if let Some(why) = outcome.delay {
         add(Status::AssignmentDelayed, why.into());
     }
@@ -123,14 +141,21 @@ fn statuses(
     if let Some(Problem { status, text }) = problem {
         add(status, text);
     }
+
     if let Some(requester) = &group.volatile.shutdown {
         let text = format!(
             "Member {requester} has failed, and asks all instances of the application to shut down."
         );
         add(Status::ShutdownApplication, text);
     }
-    let tags = inputs.settings.rack_aware_tags.iter().filter(|_| version >= 1);
-    let missing: Vec<&str> = tags
+
+    if version < 1 {
+        return statuses;
+    }
+    let missing: Vec<&str> = inputs
+        .settings
+        .rack_aware_tags
+        .iter()
         .filter(|tag| !member.profile.client_tags.contains_key(*tag))
         .map(String::as_str)
         .collect();
@@ -141,24 +166,26 @@ fn statuses(
         );
         add(Status::MissingClientTags, text);
     }
-    all
+    statuses
 }
 
 /// The partitions for which each instance of the application serves interactive queries.
 fn endpoints(group: &StreamsGroup, image: &Image) -> Vec<EndpointToPartitions> {
-    let members = group.members.values();
-    let of_member = |member: &Member| {
-        let (host, port) = member.profile.endpoint.clone()?;
-        let assigned = &member.current.assigned;
-        let copies: BTreeSet<&TaskId> = assigned.standby.union(&assigned.warmup).collect();
-        Some(EndpointToPartitions {
-            user_endpoint: Endpoint { host, port, ..Endpoint::default() },
-            active_partitions: partitions(group, image, assigned.active.keys()),
-            standby_partitions: partitions(group, image, copies),
-            ..EndpointToPartitions::default()
+    group
+        .members
+        .values()
+        .filter_map(|member| {
+            let (host, port) = member.profile.endpoint.clone()?;
+            let assigned = &member.current.assigned;
+            let copies: BTreeSet<&TaskId> = assigned.standby.union(&assigned.warmup).collect();
+            Some(EndpointToPartitions {
+                user_endpoint: Endpoint { host, port, ..Endpoint::default() },
+                active_partitions: partitions(group, image, assigned.active.keys()),
+                standby_partitions: partitions(group, image, copies),
+                ..EndpointToPartitions::default()
+            })
         })
-    };
-    members.filter_map(of_member).collect()
+        .collect()
 }
 
 /// The input partitions of some tasks.
@@ -167,19 +194,21 @@ fn partitions<'a>(
     image: &Image,
     tasks: impl IntoIterator<Item = &'a TaskId>,
 ) -> Vec<TopicPartition> {
-    let mut found = Vec::new();
+    let mut inputs = Vec::new();
     for (subtopology, tasks) in grouped(tasks) {
-        let configured = group.configured();
-        let known = configured.and_then(|one| one.subtopologies.get(subtopology.as_str()));
-        for name in known.into_iter().flat_map(|one| &one.inputs) {
+        let configured = group
+            .configured()
+            .and_then(|configured| configured.subtopologies.get(subtopology.as_str()));
+        let Some(configured) = configured else { continue };
+        for name in &configured.inputs {
             let Some(topic) = image.topics.by_name(name) else { continue };
-            let exists = |task: &&i32| topic.partition(**task).is_some();
-            let partitions: Vec<i32> = tasks.iter().filter(exists).copied().collect();
+            let partitions: Vec<i32> =
+                tasks.iter().copied().filter(|&task| topic.partition(task).is_some()).collect();
             if !partitions.is_empty() {
                 let topic = name.clone();
-                found.push(TopicPartition { topic, partitions, ..TopicPartition::default() });
+                inputs.push(TopicPartition { topic, partitions, ..TopicPartition::default() });
             }
         }
     }
-    found
+    inputs
 }

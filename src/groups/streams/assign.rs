@@ -33,10 +33,13 @@ pub(crate) struct SpecMember<'a> {
     pub(crate) offsets: &'a BTreeMap<TaskId, i64>,
 }
 
-/// The number of tasks that no member exceeds while others have fewer.
+/// Limits the tasks of one member, so that the others get a fair share.
 struct Quota {
+    /// The number of tasks for the members that have not filled their quota.
     tasks: usize,
+    /// The number of those members.
     members: usize,
+    /// The quota of each of them.
     each: usize,
 }
 
@@ -46,7 +49,7 @@ impl Quota {
     }
 
     /// Notes that a member has `count` tasks. If that fills its quota, the quota is recomputed for the others.
-    fn took(&mut self, count: usize) {
+    fn update(&mut self, count: usize) {
         if count == self.each {
             *self = Self::new(self.tasks.saturating_sub(count), self.members.saturating_sub(1));
         }
@@ -74,10 +77,12 @@ impl Process {
     }
 }
 
+/// The assignment under construction. Members and processes are identified by their indexes.
 struct Assignment {
     processes: Vec<Process>,
     /// The process of each member.
     process_of: Vec<usize>,
+    /// The number of tasks of each member.
     counts: Vec<usize>,
     targets: Vec<Tasks>,
     active_quota: Quota,
@@ -94,15 +99,23 @@ pub(crate) fn assign(spec: &Spec<'_>) -> Vec<Tasks> {
         return Vec::new();
     }
     let mut assignment = Assignment::new(spec);
-    let tasks = |is_wanted: fn(&Configured) -> bool| -> Vec<TaskId> {
-        let wanted = spec.subtopologies.iter().filter(|(_, one)| is_wanted(one));
-        wanted.flat_map(|(id, one)| (0..one.tasks).map(|part| TaskId::new(id, part))).collect()
-    };
-    assignment.assign_active(tasks(|_| true));
+    assignment.assign_active(
+        spec.subtopologies.iter().flat_map(|(id, subtopology)| tasks_of(id, subtopology)).collect(),
+    );
     if spec.standbys > 0 {
-        assignment.assign_standby(tasks(|one| one.is_stateful), spec.standbys);
+        let stateful_tasks = spec
+            .subtopologies
+            .iter()
+            .filter(|(_, subtopology)| subtopology.is_stateful)
+            .flat_map(|(id, subtopology)| tasks_of(id, subtopology))
+            .collect();
+        assignment.assign_standby(stateful_tasks, spec.standbys);
     }
     assignment.targets
+}
+
+fn tasks_of(id: &Arc<str>, subtopology: &Configured) -> impl Iterator<Item = TaskId> {
+    (0..subtopology.tasks).map(move |partition| TaskId::new(id, partition))
 }
 
 fn by_partition(task: &TaskId) -> (i32, Arc<str>) {
@@ -110,12 +123,15 @@ fn by_partition(task: &TaskId) -> (i32, Arc<str>) {
 }
 
 impl Assignment {
+    /// An assignment without tasks, with the quotas, and with the tasks' previous locations.
     fn new(spec: &Spec<'_>) -> Self {
         let members = spec.members.len();
-        let count = |one: &Configured| usize::try_from(one.tasks).unwrap_or(0);
+        let count = |subtopology: &Configured| usize::try_from(subtopology.tasks).unwrap_or(0);
         let active: usize = spec.subtopologies.values().map(count).sum();
-        let stateful = spec.subtopologies.values().filter(|one| one.is_stateful);
+        let stateful = spec.subtopologies.values().filter(|subtopology| subtopology.is_stateful);
         let total = active + stateful.map(count).sum::<usize>() * spec.standbys;
+
+        // Number the processes in the order in which their members appear.
         let mut ids: BTreeMap<&str, usize> = BTreeMap::new();
         for member in &spec.members {
             let next = ids.len();
@@ -127,8 +143,9 @@ impl Assignment {
         for (member, process) in process_of.iter().enumerate() {
             processes[*process].members.insert((0, member));
         }
-        let active_before = spec.members.iter().enumerate().flat_map(|(at, member)| {
-            member.current.active.keys().map(move |task| (task.clone(), at))
+
+        let active_before = spec.members.iter().enumerate().flat_map(|(index, member)| {
+            member.current.active.keys().map(move |task| (task.clone(), index))
         });
         Self {
             processes,
@@ -142,6 +159,7 @@ impl Assignment {
         }
     }
 
+    /// Gives a task to a member, as an active or as a standby task.
     fn add(&mut self, member: usize, task: TaskId, is_active: bool) {
         let process = &mut self.processes[self.process_of[member]];
         let count = self.counts[member];
@@ -150,16 +168,17 @@ impl Assignment {
         process.tasks.insert(task.clone());
         process.task_count += 1;
         self.counts[member] = count + 1;
+
         if is_active {
             self.targets[member].active.insert(task);
-            self.active_quota.took(count + 1);
+            self.active_quota.update(count + 1);
         } else {
             self.targets[member].standby.insert(task);
         }
-        self.total_quota.took(count + 1);
+        self.total_quota.update(count + 1);
     }
 
-    fn has(&self, member: usize, task: &TaskId) -> bool {
+    fn process_has(&self, member: usize, task: &TaskId) -> bool {
         self.processes[self.process_of[member]].tasks.contains(task)
     }
 
@@ -168,7 +187,7 @@ impl Assignment {
     fn copy_with_least_load(&self, task: &TaskId, is_standby: bool) -> Option<usize> {
         let mut best: Option<(usize, f64, usize)> = None;
         for member in self.copies.get(task)?.iter().copied() {
-            if is_standby && self.has(member, task) {
+            if is_standby && self.process_has(member, task) {
                 continue;
             }
             let load = self.processes[self.process_of[member]].load();
@@ -180,8 +199,13 @@ impl Assignment {
         best.map(|(member, ..)| member)
     }
 
+    /// The processes as pairs of load and index, the least loaded first.
     fn by_load(&self) -> BTreeSet<(u64, usize)> {
-        self.processes.iter().enumerate().map(|(at, process)| (process.load_key(), at)).collect()
+        self.processes
+            .iter()
+            .enumerate()
+            .map(|(index, process)| (process.load_key(), index))
+            .collect()
     }
 
     /// Adds the task to the process with the least load that may have it. False if none may.
@@ -191,29 +215,32 @@ impl Assignment {
         task: TaskId,
         is_active: bool,
     ) -> bool {
-        let may = |(_, at): &&(u64, usize)| is_active || !self.processes[*at].tasks.contains(&task);
-        let Some(entry) = by_load.iter().find(may).copied() else { return false };
-        let Some((_, member)) = self.processes[entry.1].members.first().copied() else {
+        let least_loaded = by_load
+            .iter()
+            .copied()
+            .find(|(_, index)| is_active || !self.processes[*index].tasks.contains(&task));
+        let Some((load, process)) = least_loaded else { return false };
+        let Some((_, member)) = self.processes[process].members.first().copied() else {
             return false;
         };
+
         self.add(member, task, is_active);
-        by_load.remove(&entry);
-        by_load.insert((self.processes[entry.1].load_key(), entry.1));
+        by_load.remove(&(load, process));
+        by_load.insert((self.processes[process].load_key(), process));
         true
     }
 
+    /// Assigns each task to its previous member, else to a member with a replica of its state, else
+    /// to the least loaded process.
     fn assign_active(&mut self, mut tasks: Vec<TaskId>) {
         tasks.sort_by_cached_key(by_partition);
         tasks.retain(|task| {
-            let member = self.active_before.get(task).copied();
-            let member = member.filter(|member| self.counts[*member] < self.active_quota.each);
-            member.map(|member| self.add(member, task.clone(), true)).is_none()
+            !self.add_active_within_quota(self.active_before.get(task).copied(), task)
         });
         tasks.retain(|task| {
-            let member = self.copy_with_least_load(task, false);
-            let member = member.filter(|member| self.counts[*member] < self.active_quota.each);
-            member.map(|member| self.add(member, task.clone(), true)).is_none()
+            !self.add_active_within_quota(self.copy_with_least_load(task, false), task)
         });
+
         tasks.sort_unstable();
         let mut by_load = self.by_load();
         for task in tasks {
@@ -221,29 +248,43 @@ impl Assignment {
         }
     }
 
+    /// Gives an active task to `member`, if there is one and it is below its quota. Returns whether
+    /// it did.
+    fn add_active_within_quota(&mut self, member: Option<usize>, task: &TaskId) -> bool {
+        let Some(member) = member else { return false };
+        if self.counts[member] >= self.active_quota.each {
+            return false;
+        }
+        self.add(member, task.clone(), true);
+        true
+    }
+
+    /// Places `standbys` standby tasks for each of `tasks`: first on members that have the task's
+    /// state and are below their quota, then on the least loaded processes.
     fn assign_standby(&mut self, mut tasks: Vec<TaskId>, standbys: usize) {
         tasks.sort_by_cached_key(|task| Reverse(by_partition(task)));
-        let mut rest = Vec::new();
+        let mut unplaced = Vec::new();
         for task in tasks {
             for placed in 0..standbys {
                 let has_room = |member: &usize| self.counts[*member] < self.total_quota.each;
-                let before = self
+                let previous = self
                     .active_before
                     .get(&task)
                     .copied()
-                    .filter(|member| !self.has(*member, &task))
+                    .filter(|member| !self.process_has(*member, &task))
                     .filter(has_room);
                 let copy = || self.copy_with_least_load(&task, true).filter(has_room);
-                let Some(member) = before.or_else(copy) else {
-                    rest.push((task.clone(), standbys - placed));
+                let Some(member) = previous.or_else(copy) else {
+                    unplaced.push((task.clone(), standbys - placed));
                     break;
                 };
                 self.add(member, task.clone(), false);
             }
         }
-        rest.sort_unstable_by(|a, b| b.cmp(a));
+
+        unplaced.sort_unstable_by(|a, b| b.cmp(a));
         let mut by_load = self.by_load();
-        for (task, standbys) in rest {
+        for (task, standbys) in unplaced {
             // With too few processes, the task gets fewer standbys than configured.
             for _ in 0..standbys {
                 if !self.add_to_least_load(&mut by_load, task.clone(), false) {
@@ -257,21 +298,24 @@ impl Assignment {
 /// The members with a replica of each task's state. Those that are assigned a standby task come before those that only
 /// report some state, and members with more state before others.
 fn copies(members: &[SpecMember<'_>]) -> HashMap<TaskId, Vec<usize>> {
+    // Sorts best first: whether the state is only reported, then its offset, then the member's
+    // index.
     type Rank = (bool, Reverse<i64>, usize);
     let mut copies: HashMap<&TaskId, Vec<Rank>> = HashMap::new();
-    for (at, member) in members.iter().enumerate() {
+    for (index, member) in members.iter().enumerate() {
         for task in &member.current.standby {
             let offset = member.offsets.get(task).copied().unwrap_or(0);
-            copies.entry(task).or_default().push((false, Reverse(offset), at));
+            copies.entry(task).or_default().push((false, Reverse(offset), index));
         }
         let reported = member.offsets.iter().filter(|(task, _)| !member.current.has_standby(task));
         for (task, offset) in reported {
-            copies.entry(task).or_default().push((true, Reverse(*offset), at));
+            copies.entry(task).or_default().push((true, Reverse(*offset), index));
         }
     }
+
     let ranked = copies.into_iter().map(|(task, mut ranks)| {
         ranks.sort_unstable();
-        (task.clone(), ranks.into_iter().map(|(.., at)| at).collect())
+        (task.clone(), ranks.into_iter().map(|(.., index)| index).collect())
     });
     ranked.collect()
 }

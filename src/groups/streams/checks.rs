@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::configure::ConfiguredTopology;
-use super::tasks::{AssignedTasks, TaskId, Tasks, of_subtopology};
+use super::tasks::{AssignedTasks, TaskId, Tasks, subtopology_tasks};
 use super::topology::invalid as invalid_topology;
 use crate::modern::checks::{Sender, invalid};
 use crate::modern::member::LEFT_TEMPORARILY;
@@ -21,11 +21,13 @@ pub(super) fn sender(request: &StreamsGroupHeartbeatRequest) -> Sender<'_> {
     }
 }
 
+/// Checks the fields of a heartbeat, without looking at the group.
 pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
-    let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
-    if subtopologies.into_iter().any(|one| !one.source_topic_regex.is_empty()) {
+    let mut subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
+    if subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty()) {
         return Err(invalid("Source topics must be named: a pattern is not supported."));
     }
+
     sender(request).check(true, request.rack_id.as_deref())?;
     match request.member_epoch {
         0 => check_join(request)?,
@@ -38,6 +40,7 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiErr
         }
         _ => {}
     }
+
     let roles = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     if roles.iter().any(|tasks| tasks.is_some()) && roles.iter().any(|tasks| tasks.is_none()) {
         return Err(invalid("Active, standby and warm-up tasks are sent together, or not at all."));
@@ -48,6 +51,7 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiErr
     Ok(())
 }
 
+/// Checks the first heartbeat of a member, which must have its topology and no tasks.
 fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     if request.rebalance_timeout_ms == -1 {
         return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
@@ -69,7 +73,8 @@ fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
 }
 
 fn check_changelogs(topology: &Topology) -> Result<(), ApiError> {
-    let mut topics = topology.subtopologies.iter().flat_map(|one| &one.state_changelog_topics);
+    let mut topics =
+        topology.subtopologies.iter().flat_map(|subtopology| &subtopology.state_changelog_topics);
     let Some(topic) = topics.find(|topic| topic.partitions != 0) else { return Ok(()) };
     Err(invalid_topology(format!(
         "The changelog topic {} gets its number of partitions from its tasks, and cannot ask for {}.",
@@ -93,7 +98,9 @@ pub(super) fn claims_only(
 pub(super) fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
     let read = |tasks: &Option<Vec<TaskIds>>| {
         let tasks = tasks.as_ref()?.iter();
-        Some(tasks.flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions)).collect())
+        Some(
+            tasks.flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions)).collect(),
+        )
     };
     Some(Tasks {
         active: read(&request.active_tasks)?,
@@ -110,6 +117,7 @@ pub(super) fn check_tasks(
     if configured.problem.is_some() {
         return Ok(());
     }
+
     let roles = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     for ids in roles.into_iter().flatten().flatten() {
         let id = &ids.subtopology_id;
@@ -126,21 +134,23 @@ pub(super) fn check_tasks(
     Ok(())
 }
 
-/// Parses the task offsets that a member reports. Unknown tasks are dropped, to bound the number of entries.
+/// Parses the task offsets that a member reports. Unknown tasks are dropped, to bound the number of
+/// entries. A task that is listed twice is an error.
 pub(super) fn read_offsets(
     reported: &[TaskOffset],
     configured: &ConfiguredTopology,
 ) -> Result<BTreeMap<TaskId, i64>, ApiError> {
     let mut offsets = BTreeMap::new();
-    for one in reported {
-        let id = &one.subtopology_id;
-        let partition = one.partition;
+    for entry in reported {
+        let id = &entry.subtopology_id;
+        let partition = entry.partition;
         let Some((id, subtopology)) = configured.subtopologies.get_key_value(id.as_str()) else {
             continue;
         };
-        let is_new = !(0..subtopology.tasks).contains(&partition)
-            || offsets.insert(TaskId::new(id, partition), one.offset).is_none();
-        if !is_new {
+        if !(0..subtopology.tasks).contains(&partition) {
+            continue;
+        }
+        if offsets.insert(TaskId::new(id, partition), entry.offset).is_some() {
             return Err(invalid(format!("Task {partition} of subtopology {id} has two offsets.")));
         }
     }

@@ -122,9 +122,11 @@ pub(crate) fn configure(
     }
 }
 
+/// Checks the source topics, sizes the internal topics, and derives each subtopology's task count.
 fn fit(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Failure> {
     check_source_topics(topology, image)?;
     let internal = partitions::decide(topology, image)?;
+
     let count = |topic: &str| partitions::count(image, &internal, topic);
     let configured = topology.subtopologies.iter().map(|(id, subtopology)| {
         let configured = Configured {
@@ -135,6 +137,7 @@ fn fit(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Failure
         (id.clone(), configured)
     });
     let subtopologies = configured.collect_map();
+
     let missing = missing_topics(topology, image, &internal)?;
     let problem = (!missing.is_empty()).then(|| {
         let names: Vec<&str> = missing.iter().map(|topic| topic.name.as_str()).collect();
@@ -145,7 +148,8 @@ fn fit(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Failure
 }
 
 fn check_source_topics(topology: &Topology, image: &Image) -> Result<(), Problem> {
-    let sources = topology.subtopologies.values().flat_map(|one| &one.source_topics);
+    let sources =
+        topology.subtopologies.values().flat_map(|subtopology| &subtopology.source_topics);
     let missing: BTreeSet<&str> =
         sources.filter(|topic| image.topics.by_name(topic).is_none()).map(String::as_str).collect();
     if missing.is_empty() {
@@ -162,10 +166,10 @@ fn missing_topics(
     image: &Image,
     internal: &BTreeMap<String, PartitionId>,
 ) -> Result<Vec<CreatableTopic>, Problem> {
-    let topics = topology
-        .subtopologies
-        .values()
-        .flat_map(|one| one.repartition_source_topics.iter().chain(&one.state_changelog_topics));
+    let topics = topology.subtopologies.values().flat_map(|subtopology| {
+        subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
+    });
+
     let mut missing = BTreeMap::new();
     for topic in topics {
         let wanted = match topic.partitions {
@@ -176,10 +180,10 @@ fn missing_topics(
             missing.insert(&topic.name, creatable(topic, wanted));
             continue;
         };
-        let found = existing.partitions.len();
-        if PartitionId::try_from(found) != Ok(wanted) {
+        let actual = existing.partitions.len();
+        if PartitionId::try_from(actual) != Ok(wanted) {
             return Err(Problem::partitioned(format!(
-                "The topic {} has {found} partitions, and the topology needs {wanted}",
+                "The topic {} has {actual} partitions, and the topology needs {wanted}",
                 topic.name
             )));
         }
@@ -189,12 +193,11 @@ fn missing_topics(
 
 fn creatable(topic: &TopicInfo, num_partitions: PartitionId) -> CreatableTopic {
     const CLUSTER_DEFAULT: i16 = -1;
-    let config =
-        |config: &vltava_protocol::wire::stored::group::TopicConfig| CreatableTopicConfig {
-            name: config.key.clone(),
-            value: Some(config.value.clone()),
-            ..Default::default()
-        };
+    let configs = topic.topic_configs.iter().map(|config| CreatableTopicConfig {
+        name: config.key.clone(),
+        value: Some(config.value.clone()),
+        ..Default::default()
+    });
     CreatableTopic {
         name: topic.name.clone(),
         num_partitions,
@@ -202,7 +205,7 @@ fn creatable(topic: &TopicInfo, num_partitions: PartitionId) -> CreatableTopic {
             0 => CLUSTER_DEFAULT,
             given => given,
         },
-        configs: topic.topic_configs.iter().map(config).collect(),
+        configs: configs.collect(),
         ..Default::default()
     }
 }

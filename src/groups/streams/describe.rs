@@ -19,7 +19,7 @@ use vltava_protocol::wire::stored::group::TopicInfo as StoredTopic;
 impl GroupMachine {
     pub(crate) fn describe_streams(&self, group_id: &str) -> DescribedGroup {
         match self.group::<Streams>(group_id) {
-            Ok(group) => described(group),
+            Ok(group) => describe_group(group),
             Err(error) => DescribedGroup {
                 group_id: group_id.into(),
                 error_code: error.code.code(),
@@ -30,16 +30,17 @@ impl GroupMachine {
     }
 }
 
-fn described(group: &StreamsGroup) -> DescribedGroup {
+fn describe_group(group: &StreamsGroup) -> DescribedGroup {
     let configured = group.configured().filter(|configured| configured.problem.is_none());
-    let topology = group.own.topology.as_ref();
+    let topology = group.specific.topology.as_ref();
     DescribedGroup {
         group_id: group.id.as_ref().into(),
         group_state: group.state().name().into(),
         group_epoch: group.epochs.group,
         assignment_epoch: group.epochs.assignment,
-        topology: topology.map(|topology| topology_of(topology, configured.map(AsRef::as_ref))),
-        members: group.members.values().map(|member| member_of(group, member)).collect(),
+        topology: topology
+            .map(|topology| describe_topology(topology, configured.map(AsRef::as_ref))),
+        members: group.members.values().map(|member| describe_member(group, member)).collect(),
         assignor_name: Some(assign::NAME.into()),
         ..DescribedGroup::default()
     }
@@ -52,36 +53,19 @@ fn sorted(names: &[String]) -> Vec<String> {
 }
 
 /// Describes a topology. Partition counts of internal topics are only known once all topics exist.
-fn topology_of(topology: &Topology, configured: Option<&ConfiguredTopology>) -> DescribedTopology {
-    let topic = |topic: &StoredTopic| TopicInfo {
-        name: topic.name.clone(),
-        partitions: match configured.and_then(|one| one.internal.get(&topic.name)) {
-            Some(decided) if topic.partitions == 0 => *decided,
-            _ => topic.partitions,
-        },
-        replication_factor: topic.replication_factor,
-        topic_configs: topic
-            .topic_configs
-            .iter()
-            .map(|config| KeyValue {
-                key: config.key.clone(),
-                value: config.value.clone(),
-                ..KeyValue::default()
-            })
-            .collect(),
-        ..TopicInfo::default()
-    };
-    let topics = |topics: &[StoredTopic]| -> Vec<TopicInfo> {
-        let by_name: BTreeMap<&str, TopicInfo> =
-            topics.iter().map(|one| (one.name.as_str(), topic(one))).collect_map();
-        by_name.into_values().collect()
-    };
+fn describe_topology(
+    topology: &Topology,
+    configured: Option<&ConfiguredTopology>,
+) -> DescribedTopology {
     let subtopologies = topology.subtopologies.iter().map(|(id, subtopology)| Subtopology {
         subtopology_id: id.as_ref().into(),
         source_topics: sorted(&subtopology.source_topics),
         repartition_sink_topics: sorted(&subtopology.repartition_sink_topics),
-        state_changelog_topics: topics(&subtopology.state_changelog_topics),
-        repartition_source_topics: topics(&subtopology.repartition_source_topics),
+        state_changelog_topics: describe_topics(&subtopology.state_changelog_topics, configured),
+        repartition_source_topics: describe_topics(
+            &subtopology.repartition_source_topics,
+            configured,
+        ),
         ..Subtopology::default()
     });
     DescribedTopology {
@@ -91,16 +75,51 @@ fn topology_of(topology: &Topology, configured: Option<&ConfiguredTopology>) -> 
     }
 }
 
-fn member_of(group: &StreamsGroup, member: &Member) -> DescribedMember {
+/// Describes internal topics, sorted by name and without duplicates.
+fn describe_topics(
+    topics: &[StoredTopic],
+    configured: Option<&ConfiguredTopology>,
+) -> Vec<TopicInfo> {
+    let by_name: BTreeMap<&str, TopicInfo> = topics
+        .iter()
+        .map(|topic| (topic.name.as_str(), describe_topic(topic, configured)))
+        .collect_map();
+    by_name.into_values().collect()
+}
+
+fn describe_topic(topic: &StoredTopic, configured: Option<&ConfiguredTopology>) -> TopicInfo {
+    // With 0 partitions, the topology leaves the count to the coordinator.
+    let partitions = match configured.and_then(|configured| configured.internal.get(&topic.name)) {
+        Some(decided) if topic.partitions == 0 => *decided,
+        _ => topic.partitions,
+    };
+    let configs = topic.topic_configs.iter().map(|config| KeyValue {
+        key: config.key.clone(),
+        value: config.value.clone(),
+        ..KeyValue::default()
+    });
+    TopicInfo {
+        name: topic.name.clone(),
+        partitions,
+        replication_factor: topic.replication_factor,
+        topic_configs: configs.collect(),
+        ..TopicInfo::default()
+    }
+}
+
+/// A member's entry in the response, with its current and target tasks and the offsets it has
+/// reported.
+fn describe_member(group: &StreamsGroup, member: &Member) -> DescribedMember {
     let profile = &member.profile;
     let assigned = &member.current.assigned;
     let target = group.target(&member.id).cloned().unwrap_or_default();
     let reported = group.volatile.offsets.get(&member.id).cloned().unwrap_or_default();
-    let tag = |(key, value): (&String, &String)| KeyValue {
+    let tags = profile.client_tags.iter().map(|(key, value)| KeyValue {
         key: key.clone(),
         value: value.clone(),
         ..KeyValue::default()
-    };
+    });
+
     DescribedMember {
         member_id: member.id.as_ref().into(),
         member_epoch: member.current.epoch,
@@ -115,7 +134,7 @@ fn member_of(group: &StreamsGroup, member: &Member) -> DescribedMember {
             port: *port,
             ..Endpoint::default()
         }),
-        client_tags: profile.client_tags.iter().map(tag).collect(),
+        client_tags: tags.collect(),
         task_offsets: offsets(&reported.offsets),
         task_end_offsets: offsets(&reported.end_offsets),
         assignment: Assignment {
@@ -135,17 +154,24 @@ fn member_of(group: &StreamsGroup, member: &Member) -> DescribedMember {
 }
 
 fn offsets(offsets: &BTreeMap<TaskId, i64>) -> Vec<TaskOffset> {
-    let offset = |(task, offset): (&TaskId, &i64)| TaskOffset {
-        subtopology_id: task.subtopology.as_ref().into(),
-        partition: task.partition,
-        offset: *offset,
-        ..TaskOffset::default()
-    };
-    offsets.iter().map(offset).collect()
+    offsets
+        .iter()
+        .map(|(task, offset)| TaskOffset {
+            subtopology_id: task.subtopology.as_ref().into(),
+            partition: task.partition,
+            offset: *offset,
+            ..TaskOffset::default()
+        })
+        .collect()
 }
 
 fn task_ids<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<TaskIds> {
-    let ids =
-        |(subtopology_id, partitions)| TaskIds { subtopology_id, partitions, ..TaskIds::default() };
-    grouped(tasks).into_iter().map(ids).collect()
+    grouped(tasks)
+        .into_iter()
+        .map(|(subtopology_id, partitions)| TaskIds {
+            subtopology_id,
+            partitions,
+            ..TaskIds::default()
+        })
+        .collect()
 }

@@ -27,8 +27,7 @@ use vltava_protocol::error::ApiError;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::create_topics::CreatableTopic;
 use vltava_protocol::wire::messages::streams_group_heartbeat::{
-    CopartitionGroup, KeyValue, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-    TopicInfo,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Subtopology, TopicInfo,
 };
 
 /// A StreamsGroupHeartbeat request with its client context.
@@ -50,35 +49,39 @@ pub struct StreamsAnswer {
 }
 
 impl StreamsHeartbeat {
-    /// A lower bound of the size of the records that the heartbeat writes.
+    /// A lower bound for the size in bytes of the records that the heartbeat writes.
     pub(crate) fn written_bytes(&self) -> usize {
-        // A topic's minimal encoded size: lengths of name and settings, partition and replica counts, tagged fields.
-        const TOPIC_BYTES_MIN: usize = 9;
-        let topics = |topics: &[TopicInfo]| -> usize {
-            let config = |config: &KeyValue| config.key.len() + config.value.len();
-            let topic = |one: &TopicInfo| {
-                TOPIC_BYTES_MIN
-                    + one.name.len()
-                    + one.topic_configs.iter().map(config).sum::<usize>()
-            };
-            topics.iter().map(topic).sum()
-        };
-        let names = |names: &[String]| names.iter().map(|name| name.len() + 1).sum::<usize>();
-        let together = |group: &CopartitionGroup| {
-            size_of::<i16>() * (group.source_topics.len() + group.repartition_source_topics.len())
-        };
         let subtopologies =
-            self.request.topology.iter().flat_map(|one| &one.subtopologies).map(|one| {
-                names(&one.source_topics)
-                    + names(&one.repartition_sink_topics)
-                    + topics(&one.repartition_source_topics)
-                    + topics(&one.state_changelog_topics)
-                    + one.copartition_groups.iter().map(together).sum::<usize>()
-            });
+            self.request.topology.iter().flat_map(|topology| &topology.subtopologies);
+        let topology_bytes: usize = subtopologies.map(subtopology_bytes).sum();
         let tags = self.request.client_tags.iter().flatten();
-        subtopologies.sum::<usize>()
-            + tags.map(|tag| tag.key.len() + tag.value.len()).sum::<usize>()
+        let tag_bytes: usize = tags.map(|tag| tag.key.len() + tag.value.len()).sum();
+        topology_bytes + tag_bytes
     }
+}
+
+/// A lower bound for the encoded size of a subtopology.
+fn subtopology_bytes(subtopology: &Subtopology) -> usize {
+    let names = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+    let name_bytes: usize = names.map(|name| name.len() + 1).sum();
+    let topics =
+        subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+    let topic_bytes: usize = topics.map(internal_topic_bytes).sum();
+    let copartition_indexes: usize = subtopology
+        .copartition_groups
+        .iter()
+        .map(|group| group.source_topics.len() + group.repartition_source_topics.len())
+        .sum();
+    name_bytes + topic_bytes + copartition_indexes * size_of::<i16>()
+}
+
+fn internal_topic_bytes(topic: &TopicInfo) -> usize {
+    // The lengths of the name and the settings, the partition and replica counts, and tagged
+    // fields.
+    const TOPIC_BYTES_MIN: usize = 9;
+    let config_bytes: usize =
+        topic.topic_configs.iter().map(|config| config.key.len() + config.value.len()).sum();
+    TOPIC_BYTES_MIN + topic.name.len() + config_bytes
 }
 
 impl StreamsAnswer {
@@ -102,6 +105,7 @@ pub(super) struct Inputs<'a> {
 }
 
 impl GroupMachine {
+    /// Handles StreamsGroupHeartbeat. A negative member epoch means that the member leaves.
     pub(crate) fn streams_heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -109,23 +113,28 @@ impl GroupMachine {
     ) -> StreamsAnswer {
         let request = &heartbeat.request;
         let image = self.image.clone();
-        let settings = step.settings.streams.of_group(&image, &request.group_id);
+        let settings = step.settings.streams.with_group_overrides(&image, &request.group_id);
         let inputs = Inputs { image: &image, settings: &settings };
         let answer = match check(request) {
             Err(error) => Err(error),
             Ok(()) if request.member_epoch < 0 => self.streams_leave(request, step),
-            Ok(()) => self.streams_stay(heartbeat, inputs, step),
+            Ok(()) => self.streams_join_or_stay(heartbeat, inputs, step),
         };
         answer.unwrap_or_else(|error| StreamsAnswer::refused(&error))
     }
 
-    fn streams_stay(
+    /// Handles the heartbeat of a member that joins or stays. A joining member creates a missing
+    /// group, but only if its heartbeat succeeds.
+    fn streams_join_or_stay(
         &mut self,
         heartbeat: &StreamsHeartbeat,
         inputs: Inputs<'_>,
         step: &mut Step,
     ) -> Result<StreamsAnswer, ApiError> {
-        self.check_stranger(&heartbeat.request.group_id, heartbeat.request.member_epoch)?;
+        self.check_member_from_other_cluster(
+            &heartbeat.request.group_id,
+            heartbeat.request.member_epoch,
+        )?;
         let group_id = heartbeat.request.group_id.as_str();
         let is_joining = heartbeat.request.member_epoch == 0;
         match self.groups.get_mut(group_id) {
@@ -135,7 +144,8 @@ impl GroupMachine {
             None => return Err(not_found(format!("Streams group {group_id} not found."))),
             Some(_) => return Err(other_kind(GroupKind::Streams, group_id)),
         }
-        let before = step.out.records.len();
+
+        let records_before = step.out.records.len();
         // An empty classic group with the same id is replaced.
         self.write_tombstones(group_id, step);
         let id: Arc<str> = group_id.into();
@@ -145,7 +155,7 @@ impl GroupMachine {
             Ok(_) => {
                 self.groups.insert(id, Group::Streams(Box::new(group)));
             }
-            Err(_) => step.go_back_to(before),
+            Err(_) => step.truncate_records(records_before),
         }
         answer
     }
@@ -169,7 +179,7 @@ impl GroupMachine {
     /// Handles the end of the group's initial rebalance delay.
     pub(crate) fn streams_delay_ended(&mut self, group_id: &str, step: &mut Step) {
         let image = self.image.clone();
-        let settings = step.settings.streams.of_group(&image, group_id);
+        let settings = step.settings.streams.with_group_overrides(&image, group_id);
         let Some(Group::Streams(group)) = self.groups.get_mut(group_id) else { return };
         group.volatile.is_delayed = false;
         if !group.members.is_empty() && group.configured().is_some() {
@@ -179,6 +189,7 @@ impl GroupMachine {
 }
 
 impl StreamsGroup {
+    /// Takes a member through the steps of a heartbeat ([`crate::modern`]), and builds the answer.
     fn heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -187,6 +198,7 @@ impl StreamsGroup {
     ) -> Result<StreamsAnswer, ApiError> {
         let request = &heartbeat.request;
         let checked = self.check(request, inputs)?;
+
         // From here on the only possible error is a member with an unknown state.
         let member_id: Arc<str> = request.member_id.as_str().into();
         // All members have left, so a requested shutdown is over, and the application starts again.
@@ -196,6 +208,7 @@ impl StreamsGroup {
         if let Some(old) = &checked.replaced {
             self.replace(old, &member_id, step, |_, _| {});
         }
+
         let before = self.member_or_new(&member_id);
         let was_empty = self.members.is_empty();
         let must_assign = self.update_profile(&before, heartbeat, step);
@@ -205,16 +218,20 @@ impl StreamsGroup {
         if let Some(offsets) = checked.offsets {
             self.volatile.offsets.insert(member_id.clone(), offsets);
         }
-        self.bump_if(must_assign, checked.configured, checked.metadata_hash, inputs, step);
+        self.raise_epoch_if(must_assign, checked.configured, checked.metadata_hash, inputs, step);
+
+        // The first member waits for others, so that tasks are not assigned and then moved at once.
         let delay_ms = Millis::from(inputs.settings.initial_rebalance_delay_ms.value);
         if was_empty && delay_ms > 0 && !self.volatile.is_delayed {
             self.volatile.is_delayed = true;
-            step.wake(Timer::StreamsDelay(self.id.clone()), delay_ms);
+            step.set_timer(Timer::StreamsDelay(self.id.clone()), delay_ms);
         }
+
         let delay = self.assign_if_due(inputs, step);
         self.reconcile(&member_id, owned(request).as_ref(), step)?;
-        step.watch(&self.id, &member_id, inputs.settings.common.session_ms());
+        step.set_session_timer(&self.id, &member_id, inputs.settings.common.session_ms());
         self.note_shutdown(request);
+
         let outcome = Outcome { before: &before, is_replaced: checked.replaced.is_some(), delay };
         answer::answer(self, heartbeat, &outcome, inputs, step.now)
     }
@@ -234,42 +251,48 @@ impl StreamsGroup {
         heartbeat: &StreamsHeartbeat,
         step: &mut Step,
     ) -> bool {
-        let known = &before.profile;
-        let profile = updated(known, heartbeat);
+        let earlier = &before.profile;
+        let profile = updated(earlier, heartbeat);
         // A static member may come back from another address without a rebalance.
-        let matters = heartbeat.request.instance_id.is_none()
-            || profile.topology_epoch != known.topology_epoch
-            || profile.rack_id != known.rack_id
-            || profile.client_tags != known.client_tags
-            || profile.process_id != known.process_id;
-        self.store_profile(&before.id, profile, step) && matters
+        let affects_assignment = heartbeat.request.instance_id.is_none()
+            || profile.topology_epoch != earlier.topology_epoch
+            || profile.rack_id != earlier.rack_id
+            || profile.client_tags != earlier.client_tags
+            || profile.process_id != earlier.process_id;
+        self.store_profile(&before.id, profile, step) && affects_assignment
     }
 
-    /// Raises the group's epoch if `must` is set, or if its topics or settings have changed.
-    fn bump_if(
+    /// Stores the resolved topology. Raises the group's epoch if `must_raise` is set, or if its
+    /// topics or its settings have changed.
+    fn raise_epoch_if(
         &mut self,
-        must: bool,
+        must_raise: bool,
         configured: Arc<ConfiguredTopology>,
         metadata_hash: i64,
         inputs: Inputs<'_>,
         step: &mut Step,
     ) {
-        let is_ready = configured.problem.is_none();
-        let epoch = self.own.topology.as_ref().filter(|_| is_ready).map_or(-1, |known| known.epoch);
+        let epoch = match &self.specific.topology {
+            Some(topology) if configured.problem.is_none() => topology.epoch,
+            _ => -1,
+        };
         let configs = inputs.settings.configs();
         let basis = Basis { validated_topology_epoch: epoch, configs };
         self.volatile.configured = Some(configured);
-        self.is_fresh = true;
-        if must || metadata_hash != self.epochs.metadata_hash || basis != self.own.basis {
+        self.has_checked_topics = true;
+
+        if must_raise || metadata_hash != self.epochs.metadata_hash || basis != self.specific.basis
+        {
             self.raise_epoch(metadata_hash, basis, step);
             step.metrics.streams_rebalances.add(1);
-            if !must {
-                step.tell_cause(&self.id, "its topics or its settings have changed");
+            if !must_raise {
+                step.record_rebalance_cause(&self.id, "its topics or its settings have changed");
             }
         }
     }
 
-    /// Moves a member one step towards its target assignment.
+    /// Moves a member one step towards its target assignment, and stores the result. `owned` are
+    /// the tasks that the member reports, or `None` if the request has no report.
     fn reconcile(
         &mut self,
         member_id: &Arc<str>,
@@ -280,13 +303,15 @@ impl StreamsGroup {
         if member.is_reconciled_to(self.epochs.assignment) {
             return Ok(());
         }
+
+        // During the initial rebalance delay no member gets tasks.
         let nothing = Tasks::default();
-        let target = self.target(member_id).filter(|_| !self.volatile.is_delayed);
+        let target = if self.volatile.is_delayed { None } else { self.target(member_id) };
         let process_id = &member.profile.process_id;
-        let is_near = |other: &&Member| other.profile.process_id == *process_id;
+        let is_in_same_process = |other: &&Member| other.profile.process_id == *process_id;
         let process: Vec<&Current> =
-            self.members.values().filter(is_near).map(|other| &other.current).collect();
-        let owner = |task: &TaskId| self.owner(task).as_ref().map(is_near);
+            self.members.values().filter(is_in_same_process).map(|other| &other.current).collect();
+        let owner = |task: &TaskId| self.owner(task).as_ref().map(is_in_same_process);
         let next = Reconciler {
             current: &member.current,
             target_epoch: self.epochs.assignment,
@@ -302,33 +327,35 @@ impl StreamsGroup {
 }
 
 /// The member's profile after this request. Omitted fields keep their value, except that a rejoin resets the endpoint.
-fn updated(known: &Profile, heartbeat: &StreamsHeartbeat) -> Profile {
+fn updated(earlier: &Profile, heartbeat: &StreamsHeartbeat) -> Profile {
     let StreamsHeartbeat { request, context } = heartbeat;
-    let endpoint = request.user_endpoint.as_ref().map(|one| (one.host.clone(), one.port));
+    let endpoint =
+        request.user_endpoint.as_ref().map(|endpoint| (endpoint.host.clone(), endpoint.port));
     let keeps_endpoint = endpoint.is_none() && request.member_epoch != 0;
     let tags = request
         .client_tags
         .as_ref()
         .map(|tags| tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect_map());
     let topology_epoch = request.topology.as_ref().map(|topology| topology.epoch);
+
     Profile {
         instance_id: match &request.instance_id {
             Some(instance) => Some(instance.as_str().into()),
-            None => known.instance_id.clone(),
+            None => earlier.instance_id.clone(),
         },
-        rack_id: request.rack_id.clone().or_else(|| known.rack_id.clone()),
+        rack_id: request.rack_id.clone().or_else(|| earlier.rack_id.clone()),
         client_id: context.client_id.clone(),
         client_host: context.client_host.clone(),
         rebalance_timeout_ms: match request.rebalance_timeout_ms {
-            -1 => known.rebalance_timeout_ms,
+            -1 => earlier.rebalance_timeout_ms,
             given => given,
         },
-        topology_epoch: topology_epoch.unwrap_or(known.topology_epoch),
+        topology_epoch: topology_epoch.unwrap_or(earlier.topology_epoch),
         process_id: match &request.process_id {
             Some(process) => process.as_str().into(),
-            None => known.process_id.clone(),
+            None => earlier.process_id.clone(),
         },
-        endpoint: if keeps_endpoint { known.endpoint.clone() } else { endpoint },
-        client_tags: tags.unwrap_or_else(|| known.client_tags.clone()),
+        endpoint: if keeps_endpoint { earlier.endpoint.clone() } else { endpoint },
+        client_tags: tags.unwrap_or_else(|| earlier.client_tags.clone()),
     }
 }

@@ -29,22 +29,23 @@ pub(super) fn count(image: &Image, decided: &Counts, topic: &str) -> Option<Part
 pub(super) fn decide(topology: &Topology, image: &Image) -> Result<Counts, Failure> {
     let mut decided = repartition_topics(topology, image)?;
     enforce_copartitioning(topology, image, &mut decided)?;
+
     let mut changelogs = Counts::new();
     for (id, subtopology) in &topology.subtopologies {
-        let most =
+        let tasks =
             input_topics(subtopology).filter_map(|topic| count(image, &decided, topic)).max();
-        let most = most
-            .filter(|most| *most > 0)
+        let tasks = tasks
+            .filter(|tasks| *tasks > 0)
             .ok_or_else(|| invalid(format!("No source topics found for subtopology {id}")))?;
         let topics = subtopology.state_changelog_topics.iter();
-        changelogs.extend(topics.map(|topic| (topic.name.clone(), most)));
+        changelogs.extend(topics.map(|topic| (topic.name.clone(), tasks)));
     }
     decided.append(&mut changelogs);
     Ok(decided)
 }
 
 fn repartition_sources(topology: &Topology) -> impl Iterator<Item = &TopicInfo> {
-    topology.subtopologies.values().flat_map(|one| &one.repartition_source_topics)
+    topology.subtopologies.values().flat_map(|subtopology| &subtopology.repartition_source_topics)
 }
 
 /// Propagates partition counts from source topics to repartition topics, in repeated passes, since a subtopology may
@@ -53,38 +54,45 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
     let fixed = repartition_sources(topology).filter(|topic| topic.partitions != 0);
     let mut counts: Counts =
         fixed.map(|topic| (topic.name.clone(), topic.partitions)).collect_map();
+
     let subtopologies = in_kafkas_order(topology);
     let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
-    for (at, subtopology) in subtopologies.iter().enumerate() {
+    for (index, subtopology) in subtopologies.iter().enumerate() {
         for topic in &subtopology.repartition_source_topics {
-            readers.entry(topic.name.as_str()).or_default().push(at);
+            readers.entry(topic.name.as_str()).or_default().push(index);
         }
     }
+
+    // Visit the subtopologies in passes, as Kafka does. When a topic gets its count, its readers
+    // are visited again: later in this pass if they come after the writer, and otherwise in the
+    // next.
     let mut round: BTreeSet<usize> = (0..subtopologies.len()).collect();
     let mut next = BTreeSet::new();
     let mut is_done = vec![false; subtopologies.len()];
     while !round.is_empty() {
-        while let Some(at) = round.pop_first() {
-            let subtopology = subtopologies[at];
-            if is_done[at] {
+        while let Some(index) = round.pop_first() {
+            let subtopology = subtopologies[index];
+            if is_done[index] {
                 continue;
             }
             let Some(most) = most_partitions(subtopology, image, &counts) else { continue };
-            is_done[at] = true;
+            is_done[index] = true;
             for sink in &subtopology.repartition_sink_topics {
                 if counts.contains_key(sink) {
                     continue;
                 }
                 counts.insert(sink.clone(), most);
-                for reader in readers.get(sink.as_str()).into_iter().flatten() {
-                    if *reader > at { &mut round } else { &mut next }.insert(*reader);
-                }
+                let readers = readers.get(sink.as_str()).into_iter().flatten().copied();
+                round.extend(readers.clone().filter(|&reader| reader > index));
+                next.extend(readers.filter(|&reader| reader <= index));
             }
         }
         std::mem::swap(&mut round, &mut next);
     }
+
     const PREFIX: &str = "The size of a repartition topic cannot be derived";
-    let mut sinks = subtopologies.iter().flat_map(|one| &one.repartition_sink_topics);
+    let mut sinks =
+        subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_sink_topics);
     if sinks.any(|sink| !counts.contains_key(sink)) {
         let why = "Look for a cycle in the topology.";
         return Err(invalid(format!("{PREFIX}. {why}")).into());
@@ -105,6 +113,7 @@ fn in_kafkas_order(topology: &Topology) -> Vec<&Subtopology> {
     ordered.into_iter().map(|(_, subtopology)| subtopology).collect()
 }
 
+/// The largest partition count among the inputs of a subtopology, as far as they are known.
 fn most_partitions(
     subtopology: &Subtopology,
     image: &Image,
@@ -119,39 +128,46 @@ fn most_partitions(
     repartition.chain(sources).max()
 }
 
-/// Gives repartition topics the number of partitions of the topics that they are read together with.
+/// Gives repartition topics the partition count of the topics that they are copartitioned with, in
+/// `decided`. Fails if user topics in one copartition group differ, or if a repartition topic has
+/// an explicit count that does not match.
 fn enforce_copartitioning(
     topology: &Topology,
     image: &Image,
     decided: &mut Counts,
 ) -> Result<(), Failure> {
-    let (flexible, fixed): (Vec<_>, Vec<_>) =
-        repartition_sources(topology).partition(|topic| topic.partitions == 0);
-    let names = |topics: Vec<&TopicInfo>| -> BTreeSet<String> {
-        topics.into_iter().map(|topic| topic.name.clone()).collect()
-    };
-    let flexible = names(flexible);
-    let fixed = names(fixed);
+    let mut flexible = BTreeSet::new();
+    let mut fixed = BTreeSet::new();
+    for topic in repartition_sources(topology) {
+        let names = if topic.partitions == 0 { &mut flexible } else { &mut fixed };
+        names.insert(topic.name.clone());
+    }
+
     // Kafka compares all topics with an explicit partition count, whichever subtopology reads them.
     let fixed_counts: BTreeSet<PartitionId> =
         fixed.iter().filter_map(|topic| count(image, decided, topic)).collect();
+
     for subtopology in topology.subtopologies.values() {
         for group in &subtopology.copartition_groups {
             let topics = copartitioned(subtopology, group).into_iter();
             let counted =
                 topics.map(|topic| (topic, count(image, decided, topic).unwrap_or_default()));
-            let (repartition, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            let (repartition, user_topics): (BTreeMap<_, _>, BTreeMap<_, _>) =
                 counted.partition(|(topic, _)| fixed.contains(*topic) || flexible.contains(*topic));
-            if repartition.is_empty() && others.is_empty() {
+            if repartition.is_empty() && user_topics.is_empty() {
                 continue;
             }
-            let wanted = match (others.values().next(), fixed_counts.first()) {
-                (Some(first), _) if others.values().all(|count| count == first) => *first,
-                (Some(_), _) => return Err(different(&others).into()),
+
+            // User topics decide the count, else explicit counts, else the largest repartition
+            // topic.
+            let wanted = match (user_topics.values().next(), fixed_counts.first()) {
+                (Some(first), _) if user_topics.values().all(|count| count == first) => *first,
+                (Some(_), _) => return Err(differing_counts(&user_topics).into()),
                 (None, Some(first)) if fixed_counts.len() == 1 => *first,
-                (None, Some(_)) => return Err(different(&repartition).into()),
+                (None, Some(_)) => return Err(differing_counts(&repartition).into()),
                 (None, None) => repartition.values().copied().max().unwrap_or_default(),
             };
+
             for (topic, partitions) in repartition {
                 if fixed.contains(topic) && partitions != wanted {
                     return Err(Problem::partitioned(format!(
@@ -167,7 +183,7 @@ fn enforce_copartitioning(
     Ok(())
 }
 
-fn different(topics: &BTreeMap<&str, PartitionId>) -> Problem {
+fn differing_counts(topics: &BTreeMap<&str, PartitionId>) -> Problem {
     let topics: Vec<String> =
         topics.iter().map(|(topic, partitions)| format!("{topic}={partitions}")).collect();
     Problem::partitioned(format!(

@@ -82,30 +82,32 @@ impl StreamsGroup {
         self.volatile.configured.as_ref()
     }
 
+    /// Raises the group's epoch by one, and writes it with the inputs that it stands for.
     pub(super) fn raise_epoch(&mut self, metadata_hash: i64, basis: Basis, step: &mut Step) {
         let epoch = self.epochs.group.saturating_add(1);
-        let config = |(key, value): (&String, &String)| LastAssignmentConfig {
+        let configs = basis.configs.iter().map(|(key, value)| LastAssignmentConfig {
             key: key.clone(),
             value: value.clone(),
             ..Default::default()
-        };
-        self.own.stored = StreamsGroupMetadataValue {
+        });
+        self.specific.stored = StreamsGroupMetadataValue {
             epoch,
             metadata_hash,
             validated_topology_epoch: basis.validated_topology_epoch,
-            last_assignment_configs: Some(basis.configs.iter().map(config).collect()),
-            ..self.own.stored.clone()
+            last_assignment_configs: Some(configs.collect()),
+            ..self.specific.stored.clone()
         };
-        step.out.records.push(records::metadata(&self.id, Some(self.own.stored.clone())));
+        step.out.records.push(records::metadata(&self.id, Some(self.specific.stored.clone())));
+
         self.epochs.raise(epoch, metadata_hash);
-        self.own.basis = basis;
+        self.specific.basis = basis;
         self.changed_at = step.now;
         debug!(group = %self.id, epoch, "the group's epoch was raised: it needs a new assignment");
     }
 
     pub(super) fn write_topology(&mut self, topology: Arc<Topology>, out: &mut Vec<StoredRecord>) {
         out.push(records::topology(&self.id, Some(topology.write())));
-        self.own.topology = Some(topology);
+        self.specific.topology = Some(topology);
     }
 }
 
@@ -143,19 +145,26 @@ impl Protocol for Streams {
 
     /// Resets the tasks' epochs, because the member returns with epoch 0.
     fn suspend(assigned: &mut AssignedTasks) {
-        assigned.active.values_mut().for_each(|since| *since = 0);
+        for since in assigned.active.values_mut() {
+            *since = 0;
+        }
     }
 
     fn state(group: &StreamsGroup) -> State {
-        let Self { topology, basis, .. } = &group.own;
-        let is_ready =
-            topology.as_ref().is_some_and(|it| it.epoch == basis.validated_topology_epoch);
+        let Self { topology, basis, .. } = &group.specific;
+        let is_ready = topology
+            .as_ref()
+            .is_some_and(|topology| topology.epoch == basis.validated_topology_epoch);
         if is_ready || group.members.is_empty() { group.progress() } else { State::NotReady }
     }
 
     fn is_subscribed(group: &StreamsGroup, topic: &str) -> bool {
-        let topology = group.own.topology.as_ref().filter(|_| !group.members.is_empty());
-        topology.is_some_and(|topology| topology.reader_of(topic).is_some())
+        !group.members.is_empty()
+            && group
+                .specific
+                .topology
+                .as_ref()
+                .is_some_and(|topology| topology.reader_of(topic).is_some())
     }
 
     fn reads_since(
@@ -172,7 +181,7 @@ impl Protocol for Streams {
     }
 
     fn members_left(group: &mut StreamsGroup, _: &Image, step: &mut Step) {
-        group.raise_epoch(group.epochs.metadata_hash, group.own.basis.clone(), step);
+        group.raise_epoch(group.epochs.metadata_hash, group.specific.basis.clone(), step);
     }
 
     fn record(group_id: &str, change: &Change<Self>) -> StoredRecord {
@@ -183,6 +192,7 @@ impl Protocol for Streams {
         out.extend([records::metadata(group_id, None), records::topology(group_id, None)]);
     }
 
+    /// Applies a record of a streams group. Returns false if it is the group's tombstone.
     fn replay(
         group: &mut StreamsGroup,
         key: GroupKey,
@@ -194,19 +204,25 @@ impl Protocol for Streams {
                 let configs = value.last_assignment_configs.iter().flatten();
                 group.epochs.group = value.epoch;
                 group.epochs.metadata_hash = value.metadata_hash;
-                group.own.basis = Basis {
+                group.specific.basis = Basis {
                     validated_topology_epoch: value.validated_topology_epoch,
-                    configs: configs.map(|one| (one.key.clone(), one.value.clone())).collect_map(),
+                    configs: configs
+                        .map(|config| (config.key.clone(), config.value.clone()))
+                        .collect_map(),
                 };
-                group.own.stored = value;
+                group.specific.stored = value;
                 group.changed_at = written;
             }
             (GroupKey::StreamsGroupMetadata(_), None) => return false,
             (_, Some(GroupValue::StreamsGroupTopology(value))) => {
-                group.own.topology = Some(Arc::new(Topology::read(value)));
+                group.specific.topology = Some(Arc::new(Topology::read(value)));
             }
-            (GroupKey::StreamsGroupTopology(_), None) => group.own.topology = None,
-            (key, value) => records::decode(key, value).into_iter().for_each(|it| group.apply(it)),
+            (GroupKey::StreamsGroupTopology(_), None) => group.specific.topology = None,
+            (key, value) => {
+                if let Some(change) = records::decode(key, value) {
+                    group.apply(change);
+                }
+            }
         }
         true
     }

@@ -28,7 +28,8 @@ pub(crate) struct Reconciler<'a> {
 struct Next {
     assigned: AssignedTasks,
     revoking: AssignedTasks,
-    coming: AssignedTasks,
+    adding: AssignedTasks,
+    /// Whether the target has a task that another member must release first.
     waits: bool,
 }
 
@@ -61,14 +62,19 @@ impl Reconciler<'_> {
         self.owned.is_none_or(|owned| tasks.overlaps(owned))
     }
 
+    /// Computes the member's next assignment from its target.
+    ///
+    /// If the member must first revoke tasks, it gets `epoch` and no new tasks. Otherwise it
+    /// advances to the target's epoch, and gets the tasks that are free.
     fn next(&self, epoch: i32) -> Current {
         let mut next = Next::default();
-        self.sort_active(&mut next);
-        self.sort_standby(&mut next);
-        self.sort_warmup(&mut next);
+        self.plan_active(&mut next);
+        self.plan_standby(&mut next);
+        self.plan_warmup(&mut next);
         self.change_roles(&mut next);
         let must_revoke = !next.revoking.is_empty() && self.may_have(&next.revoking);
         self.keep_copies_until_promoted(&mut next, must_revoke);
+
         let previous_epoch = self.current.epoch;
         if must_revoke {
             let assigned = next.assigned;
@@ -76,9 +82,10 @@ impl Reconciler<'_> {
             let state = MemberState::Unrevoked;
             return Current { epoch, previous_epoch, state, assigned, revoking };
         }
-        next.assigned.active.extend(next.coming.active);
-        next.assigned.standby.extend(next.coming.standby);
-        next.assigned.warmup.extend(next.coming.warmup);
+
+        next.assigned.active.extend(next.adding.active);
+        next.assigned.standby.extend(next.adding.standby);
+        next.assigned.warmup.extend(next.adding.warmup);
         let state = if next.waits { MemberState::Unreleased } else { MemberState::Stable };
         let revoking = AssignedTasks::default();
         Current {
@@ -90,12 +97,15 @@ impl Reconciler<'_> {
         }
     }
 
-    fn sort_active(&self, next: &mut Next) {
+    /// Decides which active tasks the member keeps, revokes and adds. It must wait for a task that
+    /// has an owner, or whose state another member of its process uses.
+    fn plan_active(&self, next: &mut Next) {
         for (task, since) in &self.current.assigned.active {
             let is_wanted = self.target.active.contains(task);
             let into = if is_wanted { &mut next.assigned } else { &mut next.revoking };
             into.active.insert(task.clone(), *since);
         }
+
         for task in &self.target.active {
             if next.assigned.active.contains_key(task) {
                 continue;
@@ -106,13 +116,15 @@ impl Reconciler<'_> {
             if is_taken {
                 next.waits = true;
             } else {
-                next.coming.active.insert(task.clone(), self.target_epoch);
+                next.adding.active.insert(task.clone(), self.target_epoch);
             }
         }
     }
 
-    fn sort_standby(&self, next: &mut Next) {
-        let (kept, gone) = split(&self.current.assigned.standby, &self.target.standby);
+    /// Decides which standby tasks the member keeps, revokes and adds. It must wait for a task
+    /// whose state its process still uses, except that it may demote a task of its own.
+    fn plan_standby(&self, next: &mut Next) {
+        let (kept, revoked) = split(&self.current.assigned.standby, &self.target.standby);
         for task in self.target.standby.difference(&kept) {
             let is_active_here = (self.owner)(task) == Some(true)
                 && !self.current.assigned.active.contains_key(task);
@@ -122,15 +134,17 @@ impl Reconciler<'_> {
             {
                 next.waits = true;
             } else {
-                next.coming.standby.insert(task.clone());
+                next.adding.standby.insert(task.clone());
             }
         }
         next.assigned.standby = kept;
-        next.revoking.standby = gone;
+        next.revoking.standby = revoked;
     }
 
-    fn sort_warmup(&self, next: &mut Next) {
-        let (kept, gone) = split(&self.current.assigned.warmup, &self.target.warmup);
+    /// Decides which warm-up tasks the member keeps, revokes and adds. It must wait for a task
+    /// whose state its process still uses, except that it may convert a standby task of its own.
+    fn plan_warmup(&self, next: &mut Next) {
+        let (kept, revoked) = split(&self.current.assigned.warmup, &self.target.warmup);
         for task in self.target.warmup.difference(&kept) {
             if (self.owner)(task) == Some(true)
                 || self.other_has(task, |tasks| &tasks.standby)
@@ -138,33 +152,34 @@ impl Reconciler<'_> {
             {
                 next.waits = true;
             } else {
-                next.coming.warmup.insert(task.clone());
+                next.adding.warmup.insert(task.clone());
             }
         }
         next.assigned.warmup = kept;
-        next.revoking.warmup = gone;
+        next.revoking.warmup = revoked;
     }
 
     /// A task whose state is on the member already gets its new role at once: from active to standby, and between
     /// standby and warm-up.
     fn change_roles(&self, next: &mut Next) {
         for task in self.current.assigned.active.keys() {
-            if next.coming.standby.remove(task) {
+            if next.adding.standby.remove(task) {
                 next.assigned.standby.insert(task.clone());
             }
         }
         for task in &self.current.assigned.standby {
-            if next.coming.warmup.remove(task) {
+            if next.adding.warmup.remove(task) {
                 next.assigned.warmup.insert(task.clone());
                 next.revoking.standby.remove(task);
             }
         }
         for task in &self.current.assigned.warmup {
-            if next.coming.standby.remove(task) {
+            if next.adding.standby.remove(task) {
                 next.assigned.standby.insert(task.clone());
                 next.revoking.warmup.remove(task);
             }
         }
+
         // A standby task that becomes active need not be revoked.
         next.revoking.standby.retain(|task| !self.target.active.contains(task));
         next.revoking.warmup.retain(|task| !self.target.active.contains(task));
@@ -173,7 +188,7 @@ impl Reconciler<'_> {
     /// The member keeps the standby of a task that it will run as active, until it gets that task.
     fn keep_copies_until_promoted(&self, next: &mut Next, must_revoke: bool) {
         let is_kept = |task: &&TaskId| {
-            let comes_now = !must_revoke && next.coming.active.contains_key(*task);
+            let comes_now = !must_revoke && next.adding.active.contains_key(*task);
             self.target.active.contains(*task) && !comes_now
         };
         let standby: Vec<TaskId> =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::member::{Current, Profile};
 use super::protocol::Streams;
-use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks, grouped, of_subtopology};
+use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks, grouped, subtopology_tasks};
 use crate::kind::GroupKind;
 use crate::modern::member::MemberState;
 use crate::modern::records::{Change, change_records, group_records};
@@ -40,16 +40,16 @@ group_records! {
 }
 
 fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
-    let tag = |(key, value): (&String, &String)| KeyValue {
+    let tags = profile.client_tags.iter().map(|(key, value)| KeyValue {
         key: key.clone(),
         value: value.clone(),
         ..Default::default()
-    };
-    let endpoint = |(host, port): &(String, u16)| Endpoint {
+    });
+    let endpoint = profile.endpoint.as_ref().map(|(host, port)| Endpoint {
         host: host.clone(),
         port: *port,
         ..Default::default()
-    };
+    });
     StreamsGroupMemberMetadataValue {
         instance_id: profile.instance_id.as_deref().map(Into::into),
         rack_id: profile.rack_id.clone(),
@@ -58,8 +58,8 @@ fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
         rebalance_timeout_ms: profile.rebalance_timeout_ms,
         topology_epoch: profile.topology_epoch,
         process_id: profile.process_id.as_ref().into(),
-        user_endpoint: profile.endpoint.as_ref().map(endpoint),
-        client_tags: profile.client_tags.iter().map(tag).collect(),
+        user_endpoint: endpoint,
+        client_tags: tags.collect(),
         ..Default::default()
     }
 }
@@ -80,13 +80,14 @@ fn read_member(value: StreamsGroupMemberMetadataValue) -> Arc<Profile> {
 
 fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
     let write = |tasks: &TaskSet| -> Vec<TargetTaskIds> {
-        let groups = grouped(tasks).into_iter();
-        let ids = |(subtopology_id, partitions)| TargetTaskIds {
-            subtopology_id,
-            partitions,
-            ..Default::default()
-        };
-        groups.map(ids).collect()
+        grouped(tasks)
+            .into_iter()
+            .map(|(subtopology_id, partitions)| TargetTaskIds {
+                subtopology_id,
+                partitions,
+                ..Default::default()
+            })
+            .collect()
     };
     StreamsGroupTargetAssignmentMemberValue {
         active_tasks: write(&target.active),
@@ -98,7 +99,10 @@ fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
 
 fn read_target(value: StreamsGroupTargetAssignmentMemberValue) -> Tasks {
     let read = |tasks: &[TargetTaskIds]| -> TaskSet {
-        tasks.iter().flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions)).collect()
+        tasks
+            .iter()
+            .flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions))
+            .collect()
     };
     Tasks {
         active: read(&value.active_tasks),
@@ -142,6 +146,7 @@ fn read_current(value: StreamsGroupCurrentMemberAssignmentValue) -> Current {
 }
 
 fn write_active(tasks: &BTreeMap<TaskId, i32>) -> Vec<TaskIds> {
+    // Grouping keeps the order of the tasks, so each group takes the next epochs.
     let mut epochs = tasks.values().copied();
     let groups = grouped(tasks.keys()).into_iter();
     let ids = groups.map(|(subtopology_id, partitions)| TaskIds {
@@ -154,23 +159,26 @@ fn write_active(tasks: &BTreeMap<TaskId, i32>) -> Vec<TaskIds> {
 }
 
 fn write_copies(tasks: &TaskSet) -> Vec<TaskIds> {
-    let ids = |(subtopology_id, partitions)| TaskIds {
-        subtopology_id,
-        partitions,
-        assignment_epochs: None,
-        ..Default::default()
-    };
-    grouped(tasks).into_iter().map(ids).collect()
+    grouped(tasks)
+        .into_iter()
+        .map(|(subtopology_id, partitions)| TaskIds {
+            subtopology_id,
+            partitions,
+            assignment_epochs: None,
+            ..Default::default()
+        })
+        .collect()
 }
 
-/// Records of Kafka 4.1 and 4.2 have no epochs for tasks. The member's epoch is used instead.
+/// Reads active tasks with the epochs at which they were assigned. Records of Kafka 4.1 and 4.2
+/// have no such epochs, so the member's `epoch` is used.
 fn read_active(tasks: &[TaskIds], epoch: i32) -> BTreeMap<TaskId, i32> {
     let mut active = BTreeMap::new();
     for ids in tasks {
         let subtopology: Arc<str> = ids.subtopology_id.as_str().into();
         let epochs = ids.assignment_epochs.as_deref().unwrap_or_default();
-        for (at, partition) in ids.partitions.iter().enumerate() {
-            let since = epochs.get(at).copied().unwrap_or(epoch);
+        for (index, partition) in ids.partitions.iter().enumerate() {
+            let since = epochs.get(index).copied().unwrap_or(epoch);
             active.insert(TaskId::new(&subtopology, *partition), since);
         }
     }
@@ -178,5 +186,5 @@ fn read_active(tasks: &[TaskIds], epoch: i32) -> BTreeMap<TaskId, i32> {
 }
 
 fn read_copies(tasks: &[TaskIds]) -> TaskSet {
-    tasks.iter().flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions)).collect()
+    tasks.iter().flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions)).collect()
 }

@@ -28,7 +28,8 @@ pub struct StreamsSettings {
 }
 
 impl StreamsSettings {
-    pub(crate) fn of(config: &Config) -> Self {
+    /// Reads the `group.streams.*` settings.
+    pub(crate) fn from_config(config: &Config) -> Self {
         Self {
             common: CommonSettings {
                 session_timeout_ms: bounded(
@@ -73,15 +74,17 @@ impl StreamsSettings {
     }
 
     /// These settings with the group's own values, within the broker's limits.
-    pub(super) fn of_group(&self, image: &Image, group_id: &str) -> Self {
+    pub(super) fn with_group_overrides(&self, image: &Image, group_id: &str) -> Self {
         let mut settings = self.clone();
-        let Some(own) = image.configs.get(ResourceType::GROUP, group_id) else { return settings };
-        settings.common = self.common.of_group(GroupKind::Streams, image, group_id);
-        settings.initial_rebalance_delay_ms.read(own, "streams.initial.rebalance.delay.ms");
-        settings.standby_replicas.read(own, "streams.num.standby.replicas");
-        settings.task_offset_interval_ms.read(own, "streams.task.offset.interval.ms");
-        settings.acceptable_recovery_lag.read(own, "streams.acceptable.recovery.lag");
-        if let Some(list) = own.get("streams.rack.aware.assignment.tags") {
+        let Some(overrides) = image.configs.get(ResourceType::GROUP, group_id) else {
+            return settings;
+        };
+        settings.common = self.common.with_group_overrides(GroupKind::Streams, image, group_id);
+        settings.initial_rebalance_delay_ms.read(overrides, "streams.initial.rebalance.delay.ms");
+        settings.standby_replicas.read(overrides, "streams.num.standby.replicas");
+        settings.task_offset_interval_ms.read(overrides, "streams.task.offset.interval.ms");
+        settings.acceptable_recovery_lag.read(overrides, "streams.acceptable.recovery.lag");
+        if let Some(list) = overrides.get("streams.rack.aware.assignment.tags") {
             settings.rack_aware_tags = tags(list);
         }
         settings

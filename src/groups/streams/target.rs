@@ -28,6 +28,7 @@ impl StreamsGroup {
         if self.epochs.is_assignment_recent(interval_ms, step.now) {
             return Some("The next assignment waits for the end of the assignment interval.");
         }
+
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         let targets = self.new_targets(inputs);
         self.store_targets(ids.into_iter().zip(targets), NAME, step);
@@ -36,14 +37,19 @@ impl StreamsGroup {
 
     /// One target for each member. While topics are missing nobody has tasks.
     fn new_targets(&self, inputs: Inputs<'_>) -> Vec<Tasks> {
-        let Some(configured) = self.configured().filter(|one| one.problem.is_none()) else {
+        let Some(configured) = self.configured().filter(|configured| configured.problem.is_none())
+        else {
             return vec![Tasks::default(); self.members.len()];
         };
         let nothing = BTreeMap::new();
         let members = self.members.values().map(|member| SpecMember {
             process_id: &member.profile.process_id,
             current: &member.current.assigned,
-            offsets: self.volatile.offsets.get(&member.id).map_or(&nothing, |known| &known.offsets),
+            offsets: self
+                .volatile
+                .offsets
+                .get(&member.id)
+                .map_or(&nothing, |reported| &reported.offsets),
         });
         assign(&Spec {
             members: members.collect(),

@@ -63,7 +63,7 @@ impl AssignedTasks {
     }
 
     /// Whether these are the same tasks in the same roles.
-    pub(crate) fn is(&self, tasks: &Tasks) -> bool {
+    pub(crate) fn equals(&self, tasks: &Tasks) -> bool {
         self.active.keys().eq(&tasks.active)
             && self.standby == tasks.standby
             && self.warmup == tasks.warmup
@@ -98,7 +98,7 @@ pub(crate) fn grouped<'a>(
 }
 
 /// The tasks of some partitions of a subtopology.
-pub(crate) fn of_subtopology(
+pub(crate) fn subtopology_tasks(
     subtopology: &str,
     partitions: &[PartitionId],
 ) -> impl Iterator<Item = TaskId> {

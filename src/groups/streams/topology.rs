@@ -43,10 +43,10 @@ impl Topology {
     ///
     /// # Errors
     /// `STREAMS_INVALID_TOPOLOGY` if the topology contradicts itself.
-    pub(crate) fn of_request(topology: &heartbeat::Topology) -> Result<Self, ApiError> {
+    pub(crate) fn from_request(topology: &heartbeat::Topology) -> Result<Self, ApiError> {
         let mut subtopologies = BTreeMap::new();
         for sent in &topology.subtopologies {
-            let subtopology = subtopology(sent);
+            let subtopology = convert_subtopology(sent);
             check_topics(&subtopology)?;
             if subtopologies.insert(sent.subtopology_id.as_str().into(), subtopology).is_some() {
                 let text = format!("Subtopology {} appears twice.", sent.subtopology_id);
@@ -69,10 +69,10 @@ impl Topology {
 
     /// The subtopology that reads a topic.
     pub(crate) fn reader_of(&self, topic: &str) -> Option<&Arc<str>> {
-        let reads = |(_, subtopology): &(&Arc<str>, &Subtopology)| {
-            input_topics(subtopology).any(|input| input == topic)
-        };
-        self.subtopologies.iter().find(reads).map(|(id, _)| id)
+        self.subtopologies
+            .iter()
+            .find(|(_, subtopology)| input_topics(subtopology).any(|input| input == topic))
+            .map(|(id, _)| id)
     }
 }
 
@@ -91,20 +91,22 @@ pub(super) fn copartitioned<'a>(
     subtopology: &'a Subtopology,
     group: &'a CopartitionGroup,
 ) -> BTreeSet<&'a str> {
-    let at = |index: &i16| usize::try_from(*index).ok();
+    let to_index = |index: &i16| usize::try_from(*index).ok();
     let sources = group
         .source_topics
         .iter()
-        .filter_map(at)
+        .filter_map(to_index)
         .filter_map(|index| subtopology.source_topics.get(index));
     let repartition = group
         .repartition_source_topics
         .iter()
-        .filter_map(at)
+        .filter_map(to_index)
         .filter_map(|index| subtopology.repartition_source_topics.get(index));
     sources.map(String::as_str).chain(repartition.map(|topic| topic.name.as_str())).collect()
 }
 
+/// Checks that no partition count is negative, and that copartition groups refer to existing
+/// topics.
 fn check_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
     if subtopology.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
         return Err(invalid("Number of partitions must be at least 1."));
@@ -125,36 +127,40 @@ fn check_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
     )))
 }
 
-fn subtopology(sent: &heartbeat::Subtopology) -> Subtopology {
-    let group = |group: &heartbeat::CopartitionGroup| CopartitionGroup {
+fn convert_subtopology(sent: &heartbeat::Subtopology) -> Subtopology {
+    let groups = sent.copartition_groups.iter().map(|group| CopartitionGroup {
         source_topics: group.source_topics.clone(),
         source_topic_regex: group.source_topic_regex.clone(),
         repartition_source_topics: group.repartition_source_topics.clone(),
         ..Default::default()
-    };
+    });
     Subtopology {
         subtopology_id: sent.subtopology_id.clone(),
         source_topics: sent.source_topics.clone(),
         source_topic_regex: sent.source_topic_regex.clone(),
-        state_changelog_topics: sent.state_changelog_topics.iter().map(topic).collect(),
+        state_changelog_topics: sent.state_changelog_topics.iter().map(convert_topic).collect(),
         repartition_sink_topics: sent.repartition_sink_topics.clone(),
-        repartition_source_topics: sent.repartition_source_topics.iter().map(topic).collect(),
-        copartition_groups: sent.copartition_groups.iter().map(group).collect(),
+        repartition_source_topics: sent
+            .repartition_source_topics
+            .iter()
+            .map(convert_topic)
+            .collect(),
+        copartition_groups: groups.collect(),
         ..Default::default()
     }
 }
 
-fn topic(sent: &heartbeat::TopicInfo) -> TopicInfo {
-    let config = |config: &heartbeat::KeyValue| TopicConfig {
+fn convert_topic(sent: &heartbeat::TopicInfo) -> TopicInfo {
+    let configs = sent.topic_configs.iter().map(|config| TopicConfig {
         key: config.key.clone(),
         value: config.value.clone(),
         ..Default::default()
-    };
+    });
     TopicInfo {
         name: sent.name.clone(),
         partitions: sent.partitions,
         replication_factor: sent.replication_factor,
-        topic_configs: sent.topic_configs.iter().map(config).collect(),
+        topic_configs: configs.collect(),
         ..Default::default()
     }
 }

@@ -14,9 +14,9 @@ fn kafkas_records_survive_a_round_trip() {
         let (key, value) = line.split_once(' ').unwrap();
         let record = StoredRecord { key: bytes(key), value: Some(bytes(value)) };
         let again = match records::parse(&record).unwrap() {
-            Entry::Group { picture: Some(picture), .. } => records::group(&picture),
+            Entry::Group { snapshot: Some(picture), .. } => records::group(&picture),
             Entry::Offset { group, topic, partition, value: Some(value) } => {
-                records::offset(&group, &topic, partition, &value.at(0))
+                records::offset(&group, &topic, partition, &value.into_committed(0))
             }
             _ => panic!("nothing else was written"),
         };

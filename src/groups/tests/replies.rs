@@ -198,7 +198,7 @@ fn show_record(record: &StoredRecord) -> String {
             format!("offset {group} {topic}-{partition} gone")
         }
         Entry::Offset { group, topic, partition, value: Some(value) } => {
-            let committed = value.at(0);
+            let committed = value.into_committed(0);
             let expires = committed.expire_timestamp.map(|at| format!(" expires={}", at - BEGIN));
             format!(
                 "offset {group} {topic}-{partition}={}{}",
@@ -206,8 +206,8 @@ fn show_record(record: &StoredRecord) -> String {
                 expires.unwrap_or_default()
             )
         }
-        Entry::Group { group, picture: None } => format!("group {group} gone"),
-        Entry::Group { picture: Some(picture), .. } => show_group(&picture),
+        Entry::Group { group, snapshot: None } => format!("group {group} gone"),
+        Entry::Group { snapshot: Some(picture), .. } => show_group(&picture),
         Entry::Modern { kind: GroupKind::Streams, key, value, .. } => {
             streams::show_record(&key, value.as_ref())
         }

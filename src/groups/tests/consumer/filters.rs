@@ -24,7 +24,11 @@ fn a_classic_member_resolves_regexes_with_its_own_permissions() {
     shard.ask(GroupRequest::Join { request, context });
     let Some(Group::Consumer(group)) = shard.machine.groups.get("g") else { panic!("it is gone") };
     assert_eq!(group.members.len(), 2);
-    assert!(group.own.resolved["a.*"].topics.iter().eq(["a", "ab"]), "{:?}", group.own.resolved);
+    assert!(
+        group.specific.resolved["a.*"].topics.iter().eq(["a", "ab"]),
+        "{:?}",
+        group.specific.resolved
+    );
 }
 
 #[test]
@@ -37,7 +41,9 @@ fn an_unknown_permission_leaves_the_topics_as_they_are_until_a_later_request() {
     later.provenance.offset += 1;
     change(&mut shard, Arc::new(later));
     let topics = |shard: &Shard| match shard.machine.groups.get("g") {
-        Some(Group::Consumer(group)) => Vec::from_iter(group.own.resolved["a.*"].topics.clone()),
+        Some(Group::Consumer(group)) => {
+            Vec::from_iter(group.specific.resolved["a.*"].topics.clone())
+        }
         _ => panic!("it is gone"),
     };
     let request = join_of("", "range", subscription(&["a"]));

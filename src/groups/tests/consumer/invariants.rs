@@ -114,7 +114,7 @@ fn legal_target(group: &ConsumerGroup, image: &Image) {
     let mut given = BTreeSet::new();
     for (id, member) in &group.members {
         let said = &member.profile;
-        let matched = group.own.resolved.get(&said.regex).into_iter().flat_map(|r| &r.topics);
+        let matched = group.specific.resolved.get(&said.regex).into_iter().flat_map(|r| &r.topics);
         let topics: BTreeSet<TopicId> =
             said.topics.iter().chain(matched).filter_map(|name| image.topics.id(name)).collect();
         for partition in group.target(id).into_iter().flat_map(flat) {

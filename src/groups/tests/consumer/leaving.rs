@@ -102,7 +102,7 @@ fn a_clock_that_is_set_back_keeps_no_group_waiting() {
     // One group waits for more members to leave, the other for its own assignment interval.
     for is_assignment_interval_own in [false, true] {
         let mut settings = GroupSettings::default();
-        settings.consumer.common.assignment_interval_ms.is_own = is_assignment_interval_own;
+        settings.consumer.common.assignment_interval_ms.is_overridden = is_assignment_interval_own;
         let (mut shard, mut clients) = group_with(3, settings);
         leave(&mut shard, &mut clients);
         shard.advance(-3_600_000);

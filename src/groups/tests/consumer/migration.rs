@@ -161,7 +161,7 @@ fn a_replaced_static_member_is_no_longer_asked_to_rejoin() {
     let again = join_as(&mut shard, "", Some("i")).unwrap();
     assert!(again.error_code == 0 && again.member_id != id, "{again:?}");
     let Some(Group::Consumer(group)) = shard.machine.groups.get("g") else { panic!("no group") };
-    assert!(group.volatile.called.is_empty(), "{:?}", group.volatile.called);
+    assert!(group.volatile.told_to_rejoin.is_empty(), "{:?}", group.volatile.told_to_rejoin);
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn a_classic_member_must_speak_the_consumer_protocol() {
 #[test]
 fn a_classic_member_goes_on_until_there_can_be_a_new_assignment() {
     let mut settings = GroupSettings::default();
-    settings.consumer.common.assignment_interval_ms.is_own = true;
+    settings.consumer.common.assignment_interval_ms.is_overridden = true;
     settings.consumer.common.assignment_interval_ms.value = 5_000;
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&[("a", 4)]));

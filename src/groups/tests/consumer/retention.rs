@@ -16,7 +16,7 @@ fn commit(client: &Client, shard: &mut Shard) {
 }
 
 fn has_offsets(shard: &Shard) -> bool {
-    shard.machine.offsets.of_group("g").is_some()
+    shard.machine.offsets.committed_by("g").is_some()
 }
 
 /// A consumer of an idle topic may not commit for a long time. Its offsets must still be there when it restarts.
@@ -66,7 +66,7 @@ fn a_compacted_log_that_begins_with_the_offsets_of_a_group_can_be_loaded() {
     let Some(Group::Consumer(group)) = loaded.groups.get("g") else { panic!("it is lost") };
     assert_eq!(group.members.keys().map(|id| &**id).collect::<Vec<_>>(), ["m"]);
     assert_eq!(recorded(&loaded), recorded(&shard.machine));
-    assert!(loaded.offsets.of_group("g").is_some());
+    assert!(loaded.offsets.committed_by("g").is_some());
 }
 
 /// A follower that was away has its old records, and then those that the leader's compaction has left.

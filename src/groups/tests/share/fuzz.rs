@@ -207,7 +207,7 @@ impl World {
     /// The partitions that members have, and whose state the group considers initialized. A new topic may have the id
     /// of a deleted one here, so members may have partitions that are gone.
     fn used(&self) -> BTreeSet<Partition> {
-        let begun = self.group().map(|group| &group.own.states.initialized);
+        let begun = self.group().map(|group| &group.specific.states.initialized);
         let has_state = |(topic, id): &Partition| {
             let topic = begun.and_then(|begun| begun.get(topic));
             topic.is_some_and(|topic| topic.partitions.contains(id))
@@ -244,7 +244,7 @@ impl World {
                 .flat_map(|(topic, ids)| ids.iter().map(|id| (*topic, *id)));
             assert_eq!(client.assigned, known.collect(), "{}", client.id);
         }
-        for topic in group.own.topics.keys().filter_map(|name| image.topics.by_name(name)) {
+        for topic in group.specific.topics.keys().filter_map(|name| image.topics.by_name(name)) {
             for (id, _) in topic.partitions.iter() {
                 assert!(held.contains_key(&(topic.id, id)), "nobody has {}-{id}", topic.name);
                 let has_state = self.keeper.states.contains_key(&(topic.id, id));

@@ -25,12 +25,12 @@ fn topics_deleted_without_a_shard_are_forgotten() {
     let mut group = ShareGroup::new("s".into());
     let state = |id, name: &str| (id, TopicState { name: name.into(), partitions: [0].into() });
     let known = ["a", "b"].map(|name| state(image.topics.id(name).expect("it is there"), name));
-    group.own.states.initialized = known.into();
+    group.specific.states.initialized = known.into();
     let mut records = Vec::new();
     group.write_states(&mut records);
     records.into_iter().for_each(|record| shard.put(record));
     let topics = |shard: &Shard| match shard.machine.groups.get("s") {
-        Some(Group::Share(group)) => group.own.states.initialized.len(),
+        Some(Group::Share(group)) => group.specific.states.initialized.len(),
         _ => panic!("the group is lost"),
     };
 

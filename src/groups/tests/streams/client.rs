@@ -5,7 +5,7 @@ use super::super::shard::Shard;
 use super::scripting::topology;
 use crate::request::{GroupReply, GroupRequest};
 use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
-use crate::streams::tasks::{TaskId, TaskSet, Tasks, of_subtopology};
+use crate::streams::tasks::{TaskId, TaskSet, Tasks, subtopology_tasks};
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, TaskIds,
@@ -63,7 +63,8 @@ impl Instance {
     /// The tasks that the instance believes it has.
     pub(super) fn known(&self) -> Tasks {
         let set = |tasks: &Vec<TaskIds>| -> TaskSet {
-            let of = |ids: &TaskIds| of_subtopology(&ids.subtopology_id, &ids.partitions).collect();
+            let of =
+                |ids: &TaskIds| subtopology_tasks(&ids.subtopology_id, &ids.partitions).collect();
             tasks.iter().flat_map(|ids| -> Vec<TaskId> { of(ids) }).collect()
         };
         let [active, standby, warmup] = self.tasks.each_ref().map(set);

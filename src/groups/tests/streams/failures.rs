@@ -105,7 +105,10 @@ fn a_new_topology_is_accepted_if_no_member_runs_the_old_one() {
     let tasks: Vec<usize> = tasks.iter().map(|ids| ids.partitions.len()).collect();
     assert_eq!(tasks, [4, 3]);
     shard.reload();
-    assert_eq!(group(&shard).own.topology.as_ref().map(|known| known.subtopologies.len()), Some(2));
+    assert_eq!(
+        group(&shard).specific.topology.as_ref().map(|known| known.subtopologies.len()),
+        Some(2)
+    );
 }
 
 #[test]

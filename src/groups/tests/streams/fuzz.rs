@@ -136,7 +136,7 @@ fn run(seed: u64) {
     assert_eq!(held.count(), tasks);
     for instance in instances.iter().filter(|instance| instance.epoch > 0) {
         let held = &group.members[instance.id.as_str()].current.assigned;
-        assert!(held.is(&instance.known()), "{} does not know its tasks", instance.id);
+        assert!(held.equals(&instance.known()), "{} does not know its tasks", instance.id);
     }
 }
 

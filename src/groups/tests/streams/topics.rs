@@ -7,7 +7,7 @@ use crate::streams::topology::Topology;
 use vltava_protocol::error::ErrorCode;
 
 fn fit(text: &str, topics: &[(&str, i32)]) -> Result<ConfiguredTopology, String> {
-    let topology = Topology::of_request(&topology(0, text)).unwrap();
+    let topology = Topology::from_request(&topology(0, text)).unwrap();
     let fitted = configure(&topology, &cluster(topics));
     fitted.map_err(|error| {
         assert_eq!(error.code, ErrorCode::StreamsInvalidTopology);
@@ -83,10 +83,10 @@ fn topologies_that_cannot_run_are_refused() {
     assert_eq!(fit("+s", &[]).unwrap_err(), "No source topics found for subtopology 0");
     let mut twice = topology(0, "a | b");
     twice.subtopologies[1].subtopology_id = "0".into();
-    assert!(Topology::of_request(&twice).is_err());
+    assert!(Topology::from_request(&twice).is_err());
     let mut astray = topology(0, "a b a&b");
     astray.subtopologies[0].copartition_groups[0].source_topics.push(7);
-    assert!(Topology::of_request(&astray).is_err());
+    assert!(Topology::from_request(&astray).is_err());
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_long_chain_of_topics_is_configured_quickly() {
     for (at, subtopology) in chain.subtopologies.iter_mut().enumerate() {
         subtopology.subtopology_id = format!("{at:05}");
     }
-    let chain = Topology::of_request(&chain).unwrap();
+    let chain = Topology::from_request(&chain).unwrap();
     let begin = tokio::time::Instant::now();
     assert_eq!(configure(&chain, &cluster(&[("a", 3)])).unwrap().missing.len(), LEN + 1);
     assert!(begin.elapsed().as_secs() < 4, "{:?}", begin.elapsed());
