@@ -20,49 +20,56 @@ pub(super) struct Client {
 }
 
 impl TransactionMachine {
-    /// The transaction of this id, if this producer may change it.
-    fn open_to(
+    /// Finds the transaction of this id, and checks that the producer may write to it: it must be
+    /// the current producer, and its last transaction must not be ending.
+    fn writable_transaction(
         &self,
         transactional_id: &str,
-        (producer_id, producer_epoch): Producer,
+        producer: Producer,
     ) -> Result<&Transaction, ErrorCode> {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
-        let Some(known) = self.transactions.get(transactional_id) else {
+        let Some(transaction) = self.transactions.get(transactional_id) else {
             return Err(ErrorCode::InvalidProducerIdMapping);
         };
-        if known.producer_id != producer_id {
+
+        let (producer_id, producer_epoch) = producer;
+        if transaction.producer_id != producer_id {
             Err(ErrorCode::InvalidProducerIdMapping)
-        } else if known.producer_epoch != producer_epoch {
+        } else if transaction.producer_epoch != producer_epoch {
             Err(ErrorCode::ProducerFenced)
-        } else if known.status.is_preparing() {
+        } else if transaction.status.is_preparing() {
             Err(ErrorCode::ConcurrentTransactions)
         } else {
-            Ok(known)
+            Ok(transaction)
         }
     }
 
-    /// Tells which partitions the transaction contains.
+    /// Checks that the transaction contains the partitions, without changing it. A partition that
+    /// it lacks gets `TRANSACTION_ABORTABLE`.
     pub(super) fn verify(
         &self,
         transactional_id: &str,
         producer: Producer,
         partitions: Vec<TopicPartition>,
     ) -> TransactionReply {
-        let known = self.open_to(transactional_id, producer);
-        let judge = |one: TopicPartition| {
-            let code = match &known {
+        let transaction = self.writable_transaction(transactional_id, producer);
+        let results = partitions.into_iter().map(|partition| {
+            let code = match &transaction {
                 Err(code) => *code,
-                Ok(known) if known.holds(&one.topic, one.partition) => ErrorCode::None,
+                Ok(transaction) if transaction.contains(&partition.topic, partition.partition) => {
+                    ErrorCode::None
+                }
                 Ok(_) => ErrorCode::TransactionAbortable,
             };
-            (one, code)
-        };
-        TransactionReply::AddPartitions(partitions.into_iter().map(judge).collect())
+            (partition, code)
+        });
+        TransactionReply::AddPartitions(results.collect())
     }
 
-    /// Adds partitions to a transaction. Adding the first ones begins the transaction.
+    /// Adds partitions to a transaction. Adding the first ones begins the transaction. The reply
+    /// has the same result for all partitions.
     pub(super) fn add(
         &mut self,
         transactional_id: &str,
@@ -71,44 +78,65 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> TransactionReply {
-        let is_ending = |known: &Transaction| known.status.is_preparing();
-        let known = match self.transactions.get(transactional_id) {
-            // Check for an ending transaction before checking the producer: after epoch exhaustion it may already use
-            // its next id, which becomes valid only when all markers are written.
-            Some(known) if is_ending(known) => Err(ErrorCode::ConcurrentTransactions),
-            _ if self.holds_back(transactional_id) => Err(ErrorCode::ConcurrentTransactions),
-            _ => self.open_to(transactional_id, client.producer),
-        };
-        let added = known.map(|known| {
-            let is_open = known.status == Status::Ongoing;
-            let is_held = |one: &TopicPartition| known.holds(&one.topic, one.partition);
-            // Write no record if the open transaction already has all these partitions.
-            let is_news = !is_open || !partitions.iter().all(is_held);
-            is_news.then(|| with(known, client.version, &partitions, now))
-        });
-        let code = match added {
-            Err(code) => code,
-            Ok(None) => ErrorCode::None,
-            Ok(Some(next)) => match self.write(transactional_id, &next, out) {
-                Ok(()) => ErrorCode::None,
-                Err(code) => code,
-            },
-        };
-        TransactionReply::AddPartitions(partitions.into_iter().map(|one| (one, code)).collect())
+        let code = self
+            .try_add(transactional_id, client, &partitions, now, out)
+            .err()
+            .unwrap_or(ErrorCode::None);
+        TransactionReply::AddPartitions(
+            partitions.into_iter().map(|partition| (partition, code)).collect(),
+        )
+    }
+
+    /// Checks the producer, and writes the transaction with its new partitions.
+    fn try_add(
+        &mut self,
+        transactional_id: &str,
+        client: Client,
+        partitions: &[TopicPartition],
+        now: Millis,
+        out: &mut Decision<Self>,
+    ) -> Result<(), ErrorCode> {
+        // Check for an ending transaction before checking the producer: after epoch exhaustion it
+        // may already use its next id, which becomes valid only when all markers are written.
+        let is_ending =
+            self.transactions.get(transactional_id).is_some_and(|last| last.status.is_preparing());
+        if is_ending || self.must_wait_for_switch(transactional_id) {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        let transaction = self.writable_transaction(transactional_id, client.producer)?;
+
+        // Write no record if the open transaction already has all these partitions.
+        if transaction.status == Status::Ongoing
+            && partitions
+                .iter()
+                .all(|partition| transaction.contains(&partition.topic, partition.partition))
+        {
+            return Ok(());
+        }
+
+        let next = with_partitions(transaction, client.version, partitions, now);
+        self.write(transactional_id, &next, out)
     }
 }
 
-/// The next state of the transaction, with the partitions `added`.
-fn with(known: &Transaction, version: i16, added: &[TopicPartition], now: Millis) -> Transaction {
-    let mut next = known.next(Status::Ongoing, now);
-    if known.status != Status::Ongoing {
+/// The next state of a transactional id, with the partitions `added`. Begins a transaction if none
+/// is open.
+fn with_partitions(
+    current: &Transaction,
+    version: i16,
+    added: &[TopicPartition],
+    now: Millis,
+) -> Transaction {
+    let mut next = current.next(Status::Ongoing, now);
+    if current.status != Status::Ongoing {
         next.started_ms = now;
         next.partitions = Partitions::new();
     }
     next.client_version = version;
-    for one in added {
-        let topic = next.partitions.entry(one.topic.as_str().into()).or_default();
-        topic.insert(one.partition);
+
+    for partition in added {
+        let topic = next.partitions.entry(partition.topic.as_str().into()).or_default();
+        topic.insert(partition.partition);
     }
     next
 }

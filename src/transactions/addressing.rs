@@ -1,83 +1,92 @@
 //! Finds the leaders that must write the markers of ended transactions, and interprets their responses. Pure.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
 
 use crate::request::Markers;
 use crate::state::Partitions;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{LeaderEpoch, NodeId, PartitionId};
+use vltava_protocol::types::{LeaderEpoch, NodeId};
 use vltava_protocol::undo;
 use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// One request for each leader that has none in flight, and the number of transactions that must wait because a
-/// partition has no leader. The partitions in the requests move to `asked`. Deleted ones need no marker.
-pub(super) fn requests(
+/// Builds a WriteTxnMarkers request for each leader that has none in flight, for the ending
+/// transactions in `open`. Also returns the number of transactions that must wait, because one of
+/// their partitions has no leader.
+///
+/// The partitions in the requests move from [`Markers::partitions`] to [`Markers::asked`]. Deleted
+/// partitions need no marker, and are dropped.
+pub(super) fn build_requests(
     image: &Image,
     coordinator_epoch: LeaderEpoch,
     open: &mut [Markers],
 ) -> (BTreeMap<NodeId, WriteTxnMarkersRequest>, usize) {
-    let silent: BTreeSet<NodeId> = open.iter().flat_map(|one| one.asked.keys().copied()).collect();
+    let busy_leaders: BTreeSet<NodeId> =
+        open.iter().flat_map(|transaction| transaction.asked.keys().copied()).collect();
     let mut requests: BTreeMap<NodeId, WriteTxnMarkersRequest> = BTreeMap::new();
-    let mut waiting = 0;
-    for one in open {
-        let mut waits = false;
-        for (topic, partitions) in &mut one.partitions {
+    let mut without_leader = 0;
+
+    for transaction in open {
+        let mut lacks_leader = false;
+        for (topic, partitions) in &mut transaction.partitions {
             partitions.retain(|partition| {
-                let Some(known) = image.topics.partition(topic, *partition) else { return false };
-                let leader = known.leader();
-                waits |= leader.is_none();
-                let Some(leader) = leader.filter(|leader| !silent.contains(leader)) else {
+                let Some(state) = image.topics.partition(topic, *partition) else { return false };
+                let leader = state.leader();
+                lacks_leader |= leader.is_none();
+                let Some(leader) = leader else { return true };
+                if busy_leaders.contains(&leader) {
                     return true;
-                };
-                let asked = one.asked.entry(leader).or_default();
+                }
+                let asked = transaction.asked.entry(leader).or_default();
                 asked.entry(topic.clone()).or_default().insert(*partition);
                 false
             });
         }
-        one.partitions.retain(|_, partitions| !partitions.is_empty());
-        waiting += usize::from(waits);
-        for (leader, partitions) in &one.asked {
-            if !silent.contains(leader) {
-                let marker = marker(image, one, coordinator_epoch, partitions);
+        transaction.partitions.retain(|_, partitions| !partitions.is_empty());
+        without_leader += usize::from(lacks_leader);
+
+        for (leader, partitions) in &transaction.asked {
+            if !busy_leaders.contains(leader) {
+                let marker = marker(image, transaction, coordinator_epoch, partitions);
                 requests.entry(*leader).or_default().markers.push(marker);
             }
         }
     }
-    (requests, waiting)
+    (requests, without_leader)
 }
 
+/// The entry of a WriteTxnMarkers request that ends a transaction in `partitions`.
 fn marker(
     image: &Image,
-    one: &Markers,
+    transaction: &Markers,
     coordinator_epoch: LeaderEpoch,
     partitions: &Partitions,
 ) -> WritableTxnMarker {
-    let topic = |(name, partitions): (&Arc<str>, &BTreeSet<PartitionId>)| WritableTxnMarkerTopic {
+    let topics = partitions.iter().map(|(name, partitions)| WritableTxnMarkerTopic {
         name: name.to_string(),
         partition_indexes: partitions.iter().copied().collect(),
+        // The topic id keeps the marker out of another topic of the same name.
         unknown_tags: image.topics.id(name).map(undo::naming).unwrap_or_default(),
-    };
+    });
     WritableTxnMarker {
-        producer_id: one.producer_id,
-        producer_epoch: one.producer_epoch,
-        transaction_result: one.committed,
-        topics: partitions.iter().map(topic).collect(),
+        producer_id: transaction.producer_id,
+        producer_epoch: transaction.producer_epoch,
+        transaction_result: transaction.committed,
+        topics: topics.collect(),
         coordinator_epoch,
-        transaction_version: i8::try_from(one.client_version).unwrap_or(0),
+        transaction_version: i8::try_from(transaction.client_version).unwrap_or(0),
         ..Default::default()
     }
 }
 
-/// Notes that a leader's request has ended. Its partitions are pending again until their markers are known to be
-/// written.
-pub(super) fn give_back(open: &mut [Markers], leader: NodeId) {
-    for one in open {
-        for (topic, partitions) in one.asked.remove(&leader).unwrap_or_default() {
-            one.partitions.entry(topic).or_default().extend(partitions);
+/// Makes the partitions of a leader's finished request pending again. [`apply_response`] then
+/// removes those whose markers were written.
+pub(super) fn make_pending_again(open: &mut [Markers], leader: NodeId) {
+    for transaction in open {
+        for (topic, partitions) in transaction.asked.remove(&leader).unwrap_or_default() {
+            transaction.partitions.entry(topic).or_default().extend(partitions);
         }
     }
 }
@@ -90,7 +99,7 @@ enum MarkerOutcome {
     Refused,
 }
 
-const fn fate(code: ErrorCode) -> MarkerOutcome {
+const fn marker_outcome(code: ErrorCode) -> MarkerOutcome {
     match code {
         ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => MarkerOutcome::Written,
         ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
@@ -100,45 +109,55 @@ const fn fate(code: ErrorCode) -> MarkerOutcome {
     }
 }
 
-/// Removes the partitions whose markers are written, and returns their number. Marks the transactions that a partition
-/// refused for good.
+/// Removes the partitions whose markers are written from the transactions in `open`, and returns
+/// their number. A partition that refuses its marker for good is removed too, and its transaction
+/// is marked as refused. After any other error the partition stays, to be tried again.
 pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersResponse) -> usize {
     let mut written = 0;
-    let mut places: HashMap<i64, usize> =
-        open.iter().enumerate().map(|(place, one)| (one.producer_id, place)).collect();
+    let mut indexes: HashMap<i64, usize> = open
+        .iter()
+        .enumerate()
+        .map(|(index, transaction)| (transaction.producer_id, index))
+        .collect();
+
     for result in &response.markers {
-        let Some(place) = places.remove(&result.producer_id) else { continue };
-        let one = &mut open[place];
+        let Some(index) = indexes.remove(&result.producer_id) else { continue };
+        let transaction = &mut open[index];
         for topic in &result.topics {
-            let Some(partitions) = one.partitions.get_mut(topic.name.as_str()) else { continue };
+            let Some(partitions) = transaction.partitions.get_mut(topic.name.as_str()) else {
+                continue;
+            };
             for answered in &topic.partitions {
                 let code = ErrorCode::from_code(answered.error_code)
                     .unwrap_or(ErrorCode::UnknownServerError);
-                match fate(code) {
+                match marker_outcome(code) {
                     MarkerOutcome::Written => {
                         written += usize::from(partitions.remove(&answered.partition_index));
                     }
                     MarkerOutcome::Again => {}
                     MarkerOutcome::Refused => {
-                        let id = &*one.transactional_id;
                         let partition = answered.partition_index;
-                        tracing::error!(
-                            id,
-                            topic = topic.name,
-                            partition,
-                            %code,
-                            "a partition has permanently refused a transaction marker; the transaction cannot \
-                             complete"
-                        );
+                        log_refusal(&transaction.transactional_id, &topic.name, partition, code);
                         partitions.remove(&partition);
-                        one.is_refused = true;
+                        transaction.is_refused = true;
                     }
                 }
             }
             if partitions.is_empty() {
-                one.partitions.remove(topic.name.as_str());
+                transaction.partitions.remove(topic.name.as_str());
             }
         }
     }
     written
+}
+
+fn log_refusal(id: &str, topic: &str, partition: i32, code: ErrorCode) {
+    tracing::error!(
+        id,
+        topic,
+        partition,
+        %code,
+        "a partition has permanently refused a transaction marker; the transaction cannot \
+         complete"
+    );
 }

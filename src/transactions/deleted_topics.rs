@@ -1,4 +1,5 @@
-//! Keeps transactions whole when one of their topics is deleted, and may return by `vltava undo`. Pure.
+//! Keeps transactions atomic when one of their topics is deleted, and may be restored by
+//! `vltava undo`. Pure.
 //!
 //! No marker reaches a deleted topic. So at the deletion the coordinator notes how each transaction with that topic
 //! ends, and the restored log gets its markers from these notes. One that is still open can no longer commit.
@@ -19,7 +20,8 @@ use vltava_protocol::undo::{Change, Outcome};
 /// How far the clocks of the controller and the coordinator may differ, for a deletion that the shard has not seen.
 const SKEW_MS: Millis = 60_000;
 
-/// Takes a transactional id of the shard, and the outcomes to note. It must not wait.
+/// Stores the outcomes of transactions for `vltava undo`, without blocking. The first argument is
+/// any transactional id of the shard.
 pub type Keep = Arc<dyn Fn(&str, Vec<Outcome>) + Send + Sync>;
 
 impl TransactionMachine {
@@ -29,16 +31,19 @@ impl TransactionMachine {
         self
     }
 
-    /// Lets the producer abort a transaction that has not begun here. librdkafka does that, and ends if it is refused.
+    /// Notes that a producer has tried to begin a transaction with a topic that does not exist. It
+    /// may then abort that transaction, although it never began here: librdkafka does so, and stops
+    /// if the abort is refused.
     pub(super) fn note_attempt(&mut self, id: String) -> TransactionReply {
         self.attempted.insert(id);
         self.attempted.retain(|id| self.transactions.contains_key(id.as_str()));
         TransactionReply::Done
     }
 
-    /// Whether the producer is in such a transaction.
-    pub(super) fn is_attempt(&self, id: &str, known: &Transaction) -> bool {
-        matches!(known.status, Status::Empty | Status::CompleteCommit)
+    /// Whether the producer believes that it is in a transaction that never began (see
+    /// `note_attempt`).
+    pub(super) fn is_attempt(&self, id: &str, current: &Transaction) -> bool {
+        matches!(current.status, Status::Empty | Status::CompleteCommit)
             && self.attempted.contains(id)
     }
 
@@ -47,49 +52,70 @@ impl TransactionMachine {
         if before.topics.gone_in(&self.image.topics).next().is_none() {
             return;
         }
+
         let image = self.image.clone();
-        self.note_outcomes(|name, _| {
-            let gone = before.topics.id(name).filter(|id| image.topics.by_id(*id).is_none());
-            Vec::from_iter(gone.filter(|id| undo::has_deletion(&image, *id)))
+        self.note_outcomes(|name, _| match before.topics.id(name) {
+            Some(id) if image.topics.by_id(id).is_none() && undo::has_deletion(&image, id) => {
+                vec![id]
+            }
+            _ => Vec::new(),
         });
     }
 
-    /// Handles the deletions that may lie within a transaction, after loading. A transaction is aborted on suspicion,
-    /// but counts as committed in a deleted topic only if it has begun before the deletion.
+    /// After loading, handles topics that may have been deleted during an unfinished transaction.
+    ///
+    /// Clocks differ, so an open transaction is aborted even if it seems to have begun shortly
+    /// after the deletion. An ending one is noted for the deleted topic only if it began before the
+    /// deletion.
     pub(super) fn topics_deleted_before(&mut self) {
         if self.ongoing.is_empty() && self.preparing.is_empty() {
             return;
         }
+
         let mut deletions = BTreeMap::<_, Vec<_>>::new();
         for (_, act) in undo::acts(&self.image, "topic") {
             if let Change::Topic(topic) = act.change {
                 deletions.entry(topic.name).or_default().push((act.time, topic.id));
             }
         }
-        self.note_outcomes(|name, one| {
-            let skew_ms = if one.status == Status::Ongoing { SKEW_MS } else { 0 };
-            let all = deletions.get(name).into_iter().flatten();
-            let later = all.filter(|(time, _)| time.saturating_add(skew_ms) >= one.started_ms);
-            later.map(|(_, id)| *id).collect()
+
+        self.note_outcomes(|name, transaction| {
+            let skew_ms = if transaction.status == Status::Ongoing { SKEW_MS } else { 0 };
+            deletions
+                .get(name)
+                .into_iter()
+                .flatten()
+                .filter(|(time, _)| time.saturating_add(skew_ms) >= transaction.started_ms)
+                .map(|(_, id)| *id)
+                .collect()
         });
     }
 
-    /// `deleted` gives the topics of a name that a transaction has lost.
+    /// Stores the outcome of each unfinished transaction that has lost a topic, and keeps open ones
+    /// from committing. `deleted` returns the ids of the deleted topics of a name that a
+    /// transaction has written to.
     fn note_outcomes(&mut self, deleted: impl Fn(&str, &Transaction) -> Vec<TopicId>) {
         let mut outcomes = Vec::new();
-        let mut last = None;
+        let mut any_id = None;
         for id in self.ongoing.iter().chain(&self.preparing) {
-            let Some(one) = self.transactions.get(id) else { continue };
-            for topic_id in one.partitions.keys().flat_map(|name| deleted(name, one)) {
-                let is_committed = one.status == Status::PrepareCommit;
-                outcomes.push(Outcome { topic_id, producer_id: one.producer_id, is_committed });
-                if one.status == Status::Ongoing && self.incomplete.insert(id.clone()) {
+            let Some(transaction) = self.transactions.get(id) else { continue };
+            for topic_id in
+                transaction.partitions.keys().flat_map(|name| deleted(name, transaction))
+            {
+                let is_committed = transaction.status == Status::PrepareCommit;
+                outcomes.push(Outcome {
+                    topic_id,
+                    producer_id: transaction.producer_id,
+                    is_committed,
+                });
+                if transaction.status == Status::Ongoing && self.incomplete.insert(id.clone()) {
                     tracing::warn!(transactional_id = &**id, %topic_id, "a transaction has lost a deleted topic, and cannot commit");
                 }
-                last = Some(id);
+                any_id = Some(id);
             }
         }
-        if let Some((keep, id)) = self.keep.as_ref().zip(last) {
+
+        if let Some((keep, id)) = self.keep.as_ref().zip(any_id) {
             keep(id, outcomes);
         }
     }

@@ -1,8 +1,9 @@
 //! Holds the first partitions of a producer's next transaction until the markers of its last one are written.
 //!
-//! Kafka refuses them, and the sender tries again after a pause. Here they are added in the batch that completes the
-//! last transaction. The wait is counted from that one's end, not from the request: a broker has one request for all
-//! its producers under way, which markers that are stuck must not delay again and again.
+//! Kafka refuses such a request, and the sender tries again after a pause. Here the partitions are
+//! added in the batch that completes the last transaction. The wait is counted from the end of that
+//! transaction, not from the request: a broker sends one request for all its producers, and stuck
+//! markers must not delay that request again and again.
 
 use crate::machine::{Timer, TransactionMachine};
 use crate::request::{TransactionRequest, Written};
@@ -14,7 +15,8 @@ use vltava_protocol::types::Millis;
 const WAITING_MAX: usize = 64;
 
 impl TransactionMachine {
-    /// Keeps a request that would be refused only because markers are missing. Returns any other.
+    /// Holds an AddPartitions request that would be refused only because the markers of the last
+    /// transaction are missing. Returns any other request, to be decided at once.
     pub(super) fn hold_early(
         &mut self,
         ticket: Ticket,
@@ -30,17 +32,20 @@ impl TransactionMachine {
         let Some((id, last)) = self.transactions.get_key_value(transactional_id.as_str()) else {
             return Some(request);
         };
-        let span = last.updated_ms..last.updated_ms.saturating_add(self.settings.early_wait_ms);
+
+        let wait = last.updated_ms..last.updated_ms.saturating_add(self.settings.early_wait_ms);
         let is_full = self.early.get(id).is_some_and(|waiting| waiting.len() >= WAITING_MAX);
-        if !last.status.is_preparing() || !span.contains(&now) || is_full {
+        if !last.status.is_preparing() || !wait.contains(&now) || is_full {
             return Some(request);
         }
-        out.timers.push((Timer::Early(id.clone()), Some(span.end)));
+
+        out.timers.push((Timer::Early(id.clone()), Some(wait.end)));
         self.early.entry(id.clone()).or_default().push((ticket, request));
         None
     }
 
-    /// Decides the requests that waited for these transactions, which the records in `out` complete.
+    /// Decides the requests that waited for the `ended` transactions, which the records in `out`
+    /// complete.
     pub(super) fn decide_early(
         &mut self,
         ended: &[Written],
@@ -52,9 +57,14 @@ impl TransactionMachine {
             let Some(waiting) = self.early.remove(transactional_id) else { continue };
             out.timers.push((Timer::Early(transactional_id.clone()), None));
             for (ticket, request) in waiting {
-                // Each record has the whole state of its id, so the shard may apply them all once more.
-                out.records[applied..].iter().for_each(|record| self.apply(0, now, record));
+                // The request must see the records that are already in this decision. Each has the
+                // whole state of its id, so it does no harm that the shard applies them again
+                // later.
+                for record in &out.records[applied..] {
+                    self.apply(0, now, record);
+                }
                 applied = out.records.len();
+
                 if self.is_full(out) {
                     out.replies
                         .push((ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions)))
@@ -68,9 +78,9 @@ impl TransactionMachine {
     /// Refuses the requests whose wait is over.
     pub(super) fn refuse_early(&mut self, transactional_id: &str) -> Decision<Self> {
         let waiting = self.early.remove(transactional_id).into_iter().flatten();
-        let refuse = |(ticket, request)| {
+        let replies = waiting.map(|(ticket, request)| {
             (ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions))
-        };
-        Decision { replies: waiting.map(refuse).collect(), ..Decision::default() }
+        });
+        Decision { replies: replies.collect(), ..Decision::default() }
     }
 }

@@ -15,13 +15,14 @@ use vltava_protocol::types::Millis;
 use vltava_runtime::faults;
 
 /// The first transaction version that raises the epoch at every end.
-const EPOCH_BUMP: i16 = 2;
+const EPOCH_BUMP_VERSION: i16 = 2;
 
 /// The content of an EndTxn request.
 pub(super) struct End {
     pub(super) producer: Producer,
     pub(super) committed: bool,
     pub(super) client_version: i16,
+    /// A new producer id, if the machine has asked for one because the epochs are exhausted.
     pub(super) fresh_id: Option<i64>,
 }
 
@@ -45,7 +46,9 @@ pub(super) enum Prepared {
 }
 
 impl TransactionMachine {
-    /// Ends a transaction at its producer's request.
+    /// Handles EndTxn: writes the decision to commit or abort, unless the request is refused or
+    /// repeats an earlier one. From transaction version 2 on, the reply has the producer's next
+    /// epoch.
     pub(super) fn end(
         &mut self,
         transactional_id: &str,
@@ -57,39 +60,46 @@ impl TransactionMachine {
         if transactional_id.is_empty() {
             return refused(ErrorCode::InvalidRequest);
         }
-        let Some(known) = self.transactions.get(transactional_id) else {
+        let Some(current) = self.transactions.get(transactional_id) else {
             // A switch may just have taken the id to another cluster.
-            return refused(if self.is_held {
+            return refused(if self.is_held_for_switch {
                 ErrorCode::NotCoordinator
             } else {
                 ErrorCode::InvalidProducerIdMapping
             });
         };
-        let raises = end.client_version >= EPOCH_BUMP;
-        let verdict = if raises { decide_raising(known, end) } else { decide_plain(known, end) };
-        let nobody = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH);
-        let aborts_attempt = !raises && !end.committed && self.is_attempt(transactional_id, known);
-        let (status, begun) = match verdict {
+
+        let bumps_epoch = end.client_version >= EPOCH_BUMP_VERSION;
+        let verdict = if bumps_epoch {
+            decide_with_epoch_bump(current, end)
+        } else {
+            decide_without_epoch_bump(current, end)
+        };
+        let no_producer = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH);
+        let aborts_attempt =
+            !bumps_epoch && !end.committed && self.is_attempt(transactional_id, current);
+        let (status, has_begun) = match verdict {
             Verdict::Refused(ErrorCode::InvalidTxnState) if aborts_attempt => {
-                return TransactionReply::End(Ok(nobody));
+                return TransactionReply::End(Ok(no_producer));
             }
             Verdict::Refused(ErrorCode::InvalidTxnState) => {
-                let status = known.status.name();
+                let status = current.status.name();
                 let committed = end.committed;
                 let text = "refusing EndTxn: the transaction's state does not allow it";
                 warn!(transactional_id, status, committed, "{text}");
                 return refused(ErrorCode::InvalidTxnState);
             }
             Verdict::Refused(code) => return refused(code),
-            Verdict::AlreadyDone if raises => {
-                return TransactionReply::End(Ok((known.producer_id, known.producer_epoch)));
+            Verdict::AlreadyDone if bumps_epoch => {
+                return TransactionReply::End(Ok((current.producer_id, current.producer_epoch)));
             }
-            Verdict::AlreadyDone => return TransactionReply::End(Ok(nobody)),
+            Verdict::AlreadyDone => return TransactionReply::End(Ok(no_producer)),
             Verdict::Prepare(Status::PrepareCommit)
                 if self.incomplete.contains(transactional_id) =>
             {
-                // Both make a client abort and go on. Those from before KIP-890 take the first for fatal.
-                return refused(if raises {
+                // The transaction has lost a deleted topic. Both errors make a client abort and go
+                // on, but clients from before KIP-890 treat TRANSACTION_ABORTABLE as fatal.
+                return refused(if bumps_epoch {
                     ErrorCode::TransactionAbortable
                 } else {
                     ErrorCode::UnknownProducerId
@@ -99,21 +109,22 @@ impl TransactionMachine {
                 self.attempted.remove(transactional_id);
                 (status, true)
             }
-            Verdict::PrepareEmpty if self.is_held => {
+            Verdict::PrepareEmpty if self.is_held_for_switch => {
                 return refused(ErrorCode::ConcurrentTransactions);
             }
             Verdict::PrepareEmpty => (Status::PrepareAbort, false),
         };
-        let mut next = known.next(status, now);
-        if !begun {
+
+        let mut next = current.next(status, now);
+        if !has_begun {
             next.started_ms = now;
             next.partitions.clear();
         }
-        next.client_version = if raises { end.client_version } else { 0 };
+        next.client_version = if bumps_epoch { end.client_version } else { 0 };
         match self.prepare(transactional_id, next, end.fresh_id, now, out) {
             Ok(Prepared::NeedsProducerId) => TransactionReply::NeedsProducerId,
             Ok(Prepared::Producer(producer)) => {
-                TransactionReply::End(Ok(if raises { producer } else { nobody }))
+                TransactionReply::End(Ok(if bumps_epoch { producer } else { no_producer }))
             }
             Err(code) => refused(code),
         }
@@ -127,22 +138,27 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> Result<Prepared, ErrorCode> {
-        let Some(known) = self.transactions.get(transactional_id) else {
+        let Some(current) = self.transactions.get(transactional_id) else {
             return Err(ErrorCode::InvalidProducerIdMapping);
         };
-        let mut next = known.next(Status::PrepareAbort, now);
-        if self.level >= EPOCH_BUMP {
+
+        let mut next = current.next(Status::PrepareAbort, now);
+        if self.level >= EPOCH_BUMP_VERSION {
             next.client_version = self.level;
         } else {
             next.client_version = 0;
             // Before transaction version 2 an end does not raise the epoch, but this abort must, to fence the producer.
-            next.producer_epoch = known.producer_epoch.saturating_add(1);
+            next.producer_epoch = current.producer_epoch.saturating_add(1);
             next.last_producer_epoch = NO_PRODUCER_EPOCH;
         }
         self.prepare(transactional_id, next, fresh_id, now, out)
     }
 
-    /// Writes the decision to end `next`. A transaction without partitions is complete at once.
+    /// Writes `next`, which has the decision to commit or abort, and hands it to the marker sender.
+    /// A transaction without partitions needs no markers, and is complete at once.
+    ///
+    /// From transaction version 2 on this raises the epoch. If the epochs are exhausted and there
+    /// is no `fresh_id`, nothing is written.
     fn prepare(
         &mut self,
         transactional_id: &str,
@@ -152,7 +168,7 @@ impl TransactionMachine {
         out: &mut Decision<Self>,
     ) -> Result<Prepared, ErrorCode> {
         next.next_producer_id = NO_PRODUCER_ID;
-        if next.client_version >= EPOCH_BUMP {
+        if next.client_version >= EPOCH_BUMP_VERSION {
             if next.is_epoch_exhausted() {
                 let Some(fresh_id) = fresh_id else { return Ok(Prepared::NeedsProducerId) };
                 next.next_producer_id = fresh_id;
@@ -160,6 +176,7 @@ impl TransactionMachine {
             next.last_producer_epoch = next.producer_epoch;
             next.producer_epoch = next.producer_epoch.saturating_add(1);
         }
+
         let complete = complete(&next, now);
         self.write(transactional_id, &next, out)?;
         if next.partitions.is_empty() {
@@ -170,17 +187,23 @@ impl TransactionMachine {
         Ok(Prepared::Producer((complete.producer_id, complete.producer_epoch)))
     }
 
-    /// Aborts the transactions that have exceeded their time limit.
+    /// Aborts the transactions that have exceeded their time limit, as many as one batch holds, and
+    /// sets the timer for the next check.
     pub(super) fn abort_timed_out(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let late = |id: &&std::sync::Arc<str>| {
-            self.transactions.get(&***id).is_some_and(|one| is_timed_out(one, now))
-        };
-        let late: Vec<_> = self.ongoing.iter().filter(late).cloned().collect();
-        let mut next_look = now + self.settings.abort_interval_ms;
+        let late: Vec<_> = self
+            .ongoing
+            .iter()
+            .filter(|id| {
+                self.transactions.get(*id).is_some_and(|transaction| is_timed_out(transaction, now))
+            })
+            .cloned()
+            .collect();
+
+        let mut next_check = now + self.settings.abort_interval_ms;
         for id in late {
             if self.is_full(&out) {
-                next_look = now;
+                next_check = now;
                 break;
             }
             match self.abort_as_server(&id, None, now, &mut out) {
@@ -188,17 +211,18 @@ impl TransactionMachine {
                     info!(transactional_id = &*id, "transaction timed out and is aborted");
                 }
                 Ok(Prepared::NeedsProducerId) => {
-                    self.wanting_id.insert(id);
+                    self.needing_producer_id.insert(id);
                 }
                 Err(code) => {
                     warn!(transactional_id = &*id, %code, "cannot abort a timed-out transaction")
                 }
             }
         }
-        if !self.wanting_id.is_empty() {
+
+        if !self.needing_producer_id.is_empty() {
             self.ask_for_id(&mut out);
         }
-        out.timers.push((Timer::TimeOuts, Some(next_look)));
+        out.timers.push((Timer::TimeOuts, Some(next_check)));
         out
     }
 
@@ -224,10 +248,13 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> TransactionReply {
-        let is_late = |one: &Transaction| is_timed_out(one, now);
-        while let Some(id) = self.wanting_id.pop_first() {
-            let is_ongoing = self.ongoing.contains(&id);
-            if is_ongoing && self.transactions.get(&id).is_some_and(is_late) {
+        while let Some(id) = self.needing_producer_id.pop_first() {
+            let is_still_late = self.ongoing.contains(&id)
+                && self
+                    .transactions
+                    .get(&id)
+                    .is_some_and(|transaction| is_timed_out(transaction, now));
+            if is_still_late {
                 if let Err(code) = self.abort_as_server(&id, Some(fresh_id), now, out) {
                     warn!(transactional_id = &*id, %code, "cannot abort a timed-out transaction");
                 }
@@ -239,8 +266,9 @@ impl TransactionMachine {
 }
 
 /// Whether a transaction has been open for longer than its `transaction.timeout.ms`.
-fn is_timed_out(one: &Transaction, now: Millis) -> bool {
-    !one.is_two_phase() && one.started_ms.saturating_add(Millis::from(one.timeout_ms)) < now
+fn is_timed_out(transaction: &Transaction, now: Millis) -> bool {
+    !transaction.is_two_phase()
+        && transaction.started_ms.saturating_add(Millis::from(transaction.timeout_ms)) < now
 }
 
 /// The state of a transaction after all its markers are written.
@@ -251,7 +279,7 @@ pub(super) fn complete(prepared: &Transaction, now: Millis) -> Transaction {
     };
     let mut next = prepared.next(status, now);
     next.partitions.clear();
-    if next.client_version >= EPOCH_BUMP && next.next_producer_id != NO_PRODUCER_ID {
+    if next.client_version >= EPOCH_BUMP_VERSION && next.next_producer_id != NO_PRODUCER_ID {
         next.producer_id = next.next_producer_id;
         next.producer_epoch = 0;
     }
@@ -260,15 +288,15 @@ pub(super) fn complete(prepared: &Transaction, now: Millis) -> Transaction {
 }
 
 /// Decides an EndTxn before transaction version 2: only the transaction's state shows whether it is a retry.
-fn decide_plain(known: &Transaction, end: &End) -> Verdict {
+fn decide_without_epoch_bump(current: &Transaction, end: &End) -> Verdict {
     let (producer_id, producer_epoch) = end.producer;
-    if known.producer_id != producer_id {
+    if current.producer_id != producer_id {
         return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
     }
-    if known.producer_epoch != producer_epoch {
+    if current.producer_epoch != producer_epoch {
         return Verdict::Refused(ErrorCode::ProducerFenced);
     }
-    match (known.status, end.committed) {
+    match (current.status, end.committed) {
         (Status::Ongoing, true) => Verdict::Prepare(Status::PrepareCommit),
         (Status::Ongoing, false) => Verdict::Prepare(Status::PrepareAbort),
         (Status::CompleteCommit, true) | (Status::CompleteAbort, false) => Verdict::AlreadyDone,
@@ -279,43 +307,47 @@ fn decide_plain(known: &Transaction, end: &End) -> Verdict {
     }
 }
 
-/// Decides an EndTxn from transaction version 2 on, where each end raises the epoch.
-fn decide_raising(known: &Transaction, end: &End) -> Verdict {
+/// Decides an EndTxn from transaction version 2 on, where each end raises the epoch. A request with
+/// the current epoch is about the current transaction, and one with the previous epoch is a retry.
+fn decide_with_epoch_bump(current: &Transaction, end: &End) -> Verdict {
     let (producer_id, producer_epoch) = end.producer;
     // Check for an ending transaction before checking the producer: its next transaction may already use an epoch or an
     // id that becomes valid only when all markers of the last one are written.
-    if known.status.is_preparing() {
+    if current.status.is_preparing() {
         return Verdict::Refused(ErrorCode::ConcurrentTransactions);
     }
+
     // Detects a retry of an EndTxn that exhausted the epochs, so that the producer got a new id.
-    let after_rotation = known.previous_producer_id == producer_id
+    let after_rotation = current.previous_producer_id == producer_id
         && producer_epoch == i16::MAX - 1
-        && known.producer_epoch == 0;
+        && current.producer_epoch == 0;
     // Only an end with transaction version 2 raises the epoch. Otherwise the previous epoch is another producer's.
-    let after_rise = known.client_version >= EPOCH_BUMP
-        && producer_epoch.checked_add(1) == Some(known.producer_epoch);
-    let is_present = producer_epoch == known.producer_epoch;
-    let is_complete = matches!(known.status, Status::CompleteCommit | Status::CompleteAbort);
-    let is_valid = is_present
-        || (is_complete && (after_rise || after_rotation))
-        || (after_rise && faults::is_planted("end-applied-twice"));
-    if known.producer_id != producer_id && !after_rotation {
+    let after_bump = current.client_version >= EPOCH_BUMP_VERSION
+        && producer_epoch.checked_add(1) == Some(current.producer_epoch);
+    let has_current_epoch = producer_epoch == current.producer_epoch;
+    let is_complete = matches!(current.status, Status::CompleteCommit | Status::CompleteAbort);
+    let is_valid = has_current_epoch
+        || (is_complete && (after_bump || after_rotation))
+        || (after_bump && faults::is_planted("end-applied-twice"));
+
+    if current.producer_id != producer_id && !after_rotation {
         return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
     }
     if !is_valid {
         return Verdict::Refused(ErrorCode::ProducerFenced);
     }
-    let is_again = after_rise || after_rotation;
-    match (known.status, end.committed) {
+
+    let is_retry = after_bump || after_rotation;
+    match (current.status, end.committed) {
         (Status::Ongoing, true) => Verdict::Prepare(Status::PrepareCommit),
         (Status::Ongoing, false) => Verdict::Prepare(Status::PrepareAbort),
-        (Status::CompleteCommit, true) | (Status::CompleteAbort, false) if is_again => {
+        (Status::CompleteCommit, true) | (Status::CompleteAbort, false) if is_retry => {
             Verdict::AlreadyDone
         }
         // The transaction timed out and was aborted. Return PRODUCER_FENCED, not INVALID_TXN_STATE, because that lets
         // Kafka Streams start again.
-        (Status::CompleteAbort, true) if is_again => Verdict::Refused(ErrorCode::ProducerFenced),
-        (Status::CompleteCommit | Status::CompleteAbort, false) if !is_again => {
+        (Status::CompleteAbort, true) if is_retry => Verdict::Refused(ErrorCode::ProducerFenced),
+        (Status::CompleteCommit | Status::CompleteAbort, false) if !is_retry => {
             Verdict::PrepareEmpty
         }
         (Status::Empty, false) => Verdict::PrepareEmpty,

@@ -1,13 +1,13 @@
 //! InitProducerId: gives a transactional id to a producer (KIP-98, KIP-360, KIP-588).
 //!
 //! ```text
-//! unknown id                       a fresh producer id, epoch 0
-//! Empty, Complete…                 the same producer id, the next epoch: the previous producer is fenced
-//! the same, as a producer goes on  the same (KIP-360); a repeated request gets the same response
-//! Ongoing                          aborted first, and CONCURRENT_TRANSACTIONS: the client retries
-//! Prepare…                         CONCURRENT_TRANSACTIONS
-//! an id from before the first link a fresh producer id, epoch 0
-//! epochs exhausted                 a fresh producer id, epoch 0
+//! unknown id                         a fresh producer id, epoch 0
+//! Empty, Complete…                   the same producer id, the next epoch: the previous producer
+//! is fenced the same, and a producer recovers  the same (KIP-360); a repeated request gets the
+//! same response Ongoing                            aborted first, and CONCURRENT_TRANSACTIONS: the
+//! client retries Prepare…                           CONCURRENT_TRANSACTIONS an id from before the
+//! first link   a fresh producer id, epoch 0 epochs exhausted                   a fresh producer
+//! id, epoch 0
 //! ```
 
 use tracing::info;
@@ -37,6 +37,10 @@ enum Next {
 }
 
 impl TransactionMachine {
+    /// Handles InitProducerId for a transactional id, by the table in the module's documentation.
+    ///
+    /// `expected` is the producer's current id and epoch if it recovers from an error. If a new
+    /// producer id is needed and `fresh_id` is `None`, the reply asks the caller to get one.
     pub(super) fn init(
         &mut self,
         transactional_id: &str,
@@ -52,22 +56,24 @@ impl TransactionMachine {
         if !records::is_writable(transactional_id) {
             return TransactionReply::Init(Err(ErrorCode::UnknownServerError));
         }
-        if self.holds_back(transactional_id) {
+        if self.must_wait_for_switch(transactional_id) {
             return TransactionReply::Init(Err(ErrorCode::ConcurrentTransactions));
         }
-        let known = match (self.transactions.get(transactional_id), fresh_id) {
-            (Some(known), _) => known.clone(),
+
+        let current = match (self.transactions.get(transactional_id), fresh_id) {
+            (Some(current), _) => current.clone(),
             (None, Some(fresh_id)) => Transaction::new(fresh_id, timeout_ms, now),
             (None, None) => return TransactionReply::NeedsProducerId,
         };
-        let mut next = known.next(Status::Empty, now);
+        let mut next = current.next(Status::Empty, now);
         next.timeout_ms = timeout_ms;
         next.partitions = Partitions::new();
         next.started_ms = -1;
+
         // The cluster at the other end of a link may have given out the same id.
-        let is_from_before_link = known.producer_id < LINKED_PRODUCER_IDS
+        let is_from_before_link = current.producer_id < LINKED_PRODUCER_IDS
             && self.image.next_producer_id >= LINKED_PRODUCER_IDS;
-        match next_producer(&known, expected) {
+        match next_producer(&current, expected) {
             Next::Refused(code) => return TransactionReply::Init(Err(code)),
             Next::Fence => return self.fence(transactional_id, fresh_id, now, out),
             Next::Epoch { epoch, last } if expected.is_some() || !is_from_before_link => {
@@ -78,11 +84,12 @@ impl TransactionMachine {
                 let Some(fresh_id) = fresh_id else { return TransactionReply::NeedsProducerId };
                 next.producer_id = fresh_id;
                 next.producer_epoch = 0;
-                let goes_on = expected.is_some();
+                let is_recovering = expected.is_some();
                 next.last_producer_epoch =
-                    if goes_on { known.producer_epoch } else { NO_PRODUCER_EPOCH };
+                    if is_recovering { current.producer_epoch } else { NO_PRODUCER_EPOCH };
             }
         }
+
         let producer = (next.producer_id, next.producer_epoch);
         let written = self.write(transactional_id, &next, out);
         info!(
@@ -112,38 +119,44 @@ impl TransactionMachine {
     }
 }
 
-fn next_producer(known: &Transaction, expected: Option<Producer>) -> Next {
-    let is_valid = |(producer_id, epoch): Producer| {
-        known.producer_epoch == NO_PRODUCER_EPOCH
-            || producer_id == known.producer_id
-            || (producer_id == known.previous_producer_id && is_epoch_exhausted(epoch))
-    };
+/// Decides which epoch a producer gets. `expected` is its current id and epoch if it recovers from
+/// an error (KIP-360), and `None` for a new producer.
+fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
     // Check for an ending transaction before checking the producer: it may already use an id that becomes valid only
     // when all markers are written.
-    if known.status.is_preparing() {
+    if current.status.is_preparing() {
         return Next::Refused(ErrorCode::ConcurrentTransactions);
     }
-    if !expected.is_none_or(is_valid) {
+
+    let has_valid_id = expected.is_none_or(|(producer_id, epoch)| {
+        current.producer_epoch == NO_PRODUCER_EPOCH
+            || producer_id == current.producer_id
+            || (producer_id == current.previous_producer_id && is_epoch_exhausted(epoch))
+    });
+    if !has_valid_id {
         return Next::Refused(ErrorCode::ProducerFenced);
     }
-    if known.status == Status::Ongoing {
+    if current.status == Status::Ongoing {
         return Next::Fence;
     }
-    if known.is_epoch_exhausted() && expected.is_none_or(|(_, epoch)| epoch == known.producer_epoch)
+
+    if current.is_epoch_exhausted()
+        && expected.is_none_or(|(_, epoch)| epoch == current.producer_epoch)
     {
         return Next::Rotation;
     }
-    let raised = known.producer_epoch.saturating_add(1);
+
+    let raised = current.producer_epoch.saturating_add(1);
     match expected {
         None => Next::Epoch { epoch: raised, last: NO_PRODUCER_EPOCH },
         Some((_, epoch))
-            if known.producer_epoch == NO_PRODUCER_EPOCH || epoch == known.producer_epoch =>
+            if current.producer_epoch == NO_PRODUCER_EPOCH || epoch == current.producer_epoch =>
         {
-            Next::Epoch { epoch: raised, last: known.producer_epoch }
+            Next::Epoch { epoch: raised, last: current.producer_epoch }
         }
         // A repeated request: the producer was given this epoch before.
-        Some((_, epoch)) if epoch == known.last_producer_epoch => {
-            Next::Epoch { epoch: known.producer_epoch, last: known.last_producer_epoch }
+        Some((_, epoch)) if epoch == current.last_producer_epoch => {
+            Next::Epoch { epoch: current.producer_epoch, last: current.last_producer_epoch }
         }
         Some(_) => Next::Refused(ErrorCode::ProducerFenced),
     }

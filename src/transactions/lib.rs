@@ -5,16 +5,19 @@
 //! first written as `PrepareCommit` or `PrepareAbort`, and is irrevocable from then on. [`marker_actor`] has a marker
 //! written to every partition, and then the machine writes `CompleteCommit` or `CompleteAbort`.
 //!
-//! Partition leaders ask the coordinator by [`request::TransactionRequest::AddPartitions`], sent to
-//! `Context::transactions` with the transactional id as the key. The reply has an error for each partition. With
-//! `verify_only` the request changes nothing, and returns `TRANSACTION_ABORTABLE` for a partition that the transaction
-//! does not contain. Otherwise it adds the partitions. `client_version` is 2 for clients that leave adding to the
-//! leader (Produce from version 12, TxnOffsetCommit from 5), else 0.
+//! Partition leaders ask the coordinator with [`request::TransactionRequest::AddPartitions`], sent
+//! to `Context::transactions` with the transactional id as the key. The reply has an error for each
+//! partition. With `verify_only` the request changes nothing, and returns `TRANSACTION_ABORTABLE`
+//! for a partition that the transaction does not contain. Otherwise it adds the partitions.
+//! `client_version` is 2 for clients that leave adding to the leader (Produce from version 12,
+//! TxnOffsetCommit from 5), else 0.
 //!
-//! The life of a batch: the first of a transaction waits in `partition::actor::verifying` until `api::verification` has
-//! asked the coordinator (KIP-890). The marker moves the last stable offset, and an abort enters `.txnindex`. Questions
-//! and markers for other brokers are combined by `coordinator_runtime::broker_batches`. Markers for
-//! `__consumer_offsets` go through the groups' shard, which applies the offsets once the partition has accepted them.
+//! The first batch of a transaction waits in `partition::actor::verifying` until
+//! `api::verification` has asked the coordinator (KIP-890). The marker moves the last stable
+//! offset, and an abort is also recorded in `.txnindex`. Verification requests and markers for
+//! other brokers are combined by `coordinator_runtime::broker_batches`. Markers for
+//! `__consumer_offsets` go through the groups' shard, which applies the offsets once the partition
+//! has accepted them.
 //!
 //! # In which order to read
 //!

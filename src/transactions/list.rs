@@ -3,8 +3,7 @@
 //! A transaction must pass every kind of filter, and match any value of each. An unknown state matches nothing, and the
 //! response names it.
 
-use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
+use std::collections::HashSet;
 
 use crate::machine::TransactionMachine;
 use crate::state::{Status, Transaction};
@@ -17,6 +16,7 @@ use vltava_protocol::wire::messages::list_transactions::{
 };
 
 impl TransactionMachine {
+    /// Answers DescribeTransactions for one transactional id.
     pub(super) fn describe(
         &self,
         transactional_id: String,
@@ -29,22 +29,23 @@ impl TransactionMachine {
         if transactional_id.is_empty() {
             return refused(transactional_id, ErrorCode::InvalidRequest);
         }
-        let Some(known) = self.transactions.get(transactional_id.as_str()) else {
+        let Some(transaction) = self.transactions.get(transactional_id.as_str()) else {
             return refused(transactional_id, ErrorCode::TransactionalIdNotFound);
         };
-        let topic = |(topic, partitions): (&Arc<str>, &BTreeSet<i32>)| TopicData {
+
+        let topics = transaction.partitions.iter().map(|(topic, partitions)| TopicData {
             topic: topic.to_string(),
             partitions: partitions.iter().copied().collect(),
             ..Default::default()
-        };
+        });
         describe_transactions::TransactionState {
             transactional_id,
-            transaction_state: known.status.name().to_owned(),
-            transaction_timeout_ms: known.timeout_ms,
-            transaction_start_time_ms: known.started_ms,
-            producer_id: known.producer_id,
-            producer_epoch: known.producer_epoch,
-            topics: known.partitions.iter().map(topic).collect(),
+            transaction_state: transaction.status.name().to_owned(),
+            transaction_timeout_ms: transaction.timeout_ms,
+            transaction_start_time_ms: transaction.started_ms,
+            producer_id: transaction.producer_id,
+            producer_epoch: transaction.producer_epoch,
+            topics: topics.collect(),
             ..Default::default()
         }
     }
@@ -54,18 +55,18 @@ impl TransactionMachine {
         filters: &Filters,
         now: Millis,
     ) -> Result<Vec<TransactionState>, ErrorCode> {
-        let mut shown = Vec::new();
-        for (id, one) in &self.transactions {
-            if filters.pass(id, one, now)? {
-                shown.push(TransactionState {
+        let mut listed = Vec::new();
+        for (id, transaction) in &self.transactions {
+            if filters.matches(id, transaction, now)? {
+                listed.push(TransactionState {
                     transactional_id: id.to_string(),
-                    producer_id: one.producer_id,
-                    transaction_state: one.status.name().to_owned(),
+                    producer_id: transaction.producer_id,
+                    transaction_state: transaction.status.name().to_owned(),
                     ..Default::default()
                 });
             }
         }
-        Ok(shown)
+        Ok(listed)
     }
 }
 
@@ -75,7 +76,7 @@ pub struct Filters {
     states: HashSet<String>,
     producers: HashSet<i64>,
     /// The shortest duration; negative for any.
-    ran_ms: Millis,
+    duration_ms_min: Millis,
     pattern: Option<Pattern>,
 }
 
@@ -90,22 +91,22 @@ impl Filters {
         Ok(Self {
             states: request.state_filters.into_iter().collect(),
             producers: request.producer_id_filters.into_iter().collect(),
-            ran_ms: request.duration_filter,
+            duration_ms_min: request.duration_filter,
             pattern,
         })
     }
 
     /// The states in a request that do not exist.
     pub fn unknown_states(request: &ListTransactionsRequest) -> Vec<String> {
-        let is_unknown = |name: &&String| !Status::is_name(name);
-        request.state_filters.iter().filter(is_unknown).cloned().collect()
+        request.state_filters.iter().filter(|name| !Status::is_name(name)).cloned().collect()
     }
 
-    fn pass(&self, id: &str, one: &Transaction, now: Millis) -> Result<bool, ErrorCode> {
-        let Self { states, producers, ran_ms, pattern } = self;
-        let passes = (states.is_empty() || states.contains(one.status.name()))
-            && (producers.is_empty() || producers.contains(&one.producer_id))
-            && (*ran_ms < 0 || now.saturating_sub(one.started_ms) > *ran_ms);
+    fn matches(&self, id: &str, transaction: &Transaction, now: Millis) -> Result<bool, ErrorCode> {
+        let Self { states, producers, duration_ms_min, pattern } = self;
+        let passes = (states.is_empty() || states.contains(transaction.status.name()))
+            && (producers.is_empty() || producers.contains(&transaction.producer_id))
+            && (*duration_ms_min < 0
+                || now.saturating_sub(transaction.started_ms) > *duration_ms_min);
         match pattern {
             Some(pattern) if passes => pattern.is_match(id).map_err(invalid),
             _ => Ok(passes),

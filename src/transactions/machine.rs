@@ -47,7 +47,7 @@ pub struct TransactionMachine {
     /// The marker sender's request for work, which waits here while there are no markers to send.
     pub(super) sender: Option<Ticket>,
     /// The transactions beyond their time limit that need a fresh producer id to be aborted.
-    pub(super) wanting_id: BTreeSet<Arc<str>>,
+    pub(super) needing_producer_id: BTreeSet<Arc<str>>,
     /// The requests that wait for the markers of their producer's last transaction.
     pub(super) early: BTreeMap<Arc<str>, Vec<(Ticket, TransactionRequest)>>,
     /// The ids whose open transaction has lost a deleted topic.
@@ -55,7 +55,7 @@ pub struct TransactionMachine {
     /// The ids whose producers have a transaction that could not begin here, because its topic was deleted.
     pub(super) attempted: BTreeSet<String>,
     /// Whether a switch keeps transactions from beginning.
-    pub(super) is_held: bool,
+    pub(super) is_held_for_switch: bool,
     pub(super) image: Arc<Image>,
     pub(super) keep: Option<Keep>,
 }
@@ -72,11 +72,11 @@ impl TransactionMachine {
             preparing: BTreeSet::new(),
             handed: BTreeSet::new(),
             sender: None,
-            wanting_id: BTreeSet::new(),
+            needing_producer_id: BTreeSet::new(),
             early: BTreeMap::new(),
             incomplete: BTreeSet::new(),
             attempted: BTreeSet::new(),
-            is_held: switching::is_held(image),
+            is_held_for_switch: switching::is_held_for_switch(image),
             image: Arc::new(image.clone()),
             keep: None,
         }
@@ -87,7 +87,9 @@ impl TransactionMachine {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }
 
-    /// Writes the next state of a transactional id. Its `last_producer_epoch` is only kept in memory.
+    /// Adds the record with the next state of a transactional id to `out`. The state in memory
+    /// changes when the record is applied, except for `last_producer_epoch`, which is not in the
+    /// record and is set at once.
     pub(super) fn write(
         &mut self,
         transactional_id: &str,
@@ -104,11 +106,12 @@ impl TransactionMachine {
             error!(transactional_id, "the state of a transaction is too large for a record batch");
             return Err(ErrorCode::UnknownServerError);
         }
-        if let Some(known) = self.transactions.get(transactional_id) {
-            assert_invariants(transactional_id, known, state);
+
+        if let Some(current) = self.transactions.get(transactional_id) {
+            assert_invariants(transactional_id, current, state);
         }
-        if let Some(known) = self.transactions.get_mut(transactional_id) {
-            known.last_producer_epoch = state.last_producer_epoch;
+        if let Some(current) = self.transactions.get_mut(transactional_id) {
+            current.last_producer_epoch = state.last_producer_epoch;
         }
         out.records.push(record);
         Ok(())
@@ -121,40 +124,47 @@ impl TransactionMachine {
             self.ongoing.insert(id.clone());
         } else {
             self.ongoing.remove(&id);
-            self.wanting_id.remove(&id);
+            self.needing_producer_id.remove(&id);
             self.incomplete.remove(&id);
         }
+
         if status.is_some_and(Status::is_preparing) {
             self.preparing.insert(id.clone());
         } else {
             self.preparing.remove(&id);
             self.handed.remove(&id);
         }
+
         match state {
             None => {
                 self.transactions.remove(&id);
             }
             Some(mut state) => {
-                if let Some(known) = self.transactions.get(&id) {
-                    state.last_producer_epoch = known.last_producer_epoch;
+                if let Some(current) = self.transactions.get(&id) {
+                    state.last_producer_epoch = current.last_producer_epoch;
                 }
                 self.transactions.insert(id, state);
             }
         }
     }
 
-    /// Removes ids that have been unused for long.
+    /// Writes tombstones for the ids that have been unused for `transactional.id.expiration.ms`, as
+    /// many as one batch holds, and sets the timer for the next check. After a switch to another
+    /// cluster, all ids without an unfinished transaction are removed.
     fn expire(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let before = if switching::have_moved(&self.image) {
+        let unused_since = if switching::have_moved(&self.image) {
             Millis::MAX
         } else {
             now - self.settings.id_expiration_ms
         };
+
         let expired = self
             .transactions
             .iter()
-            .filter(|(_, one)| one.status.may_expire() && one.updated_ms <= before)
+            .filter(|(_, transaction)| {
+                transaction.status.may_expire() && transaction.updated_ms <= unused_since
+            })
             .map(|(id, _)| id);
         for id in expired {
             match records::tombstone(id) {
@@ -167,6 +177,7 @@ impl TransactionMachine {
                 break;
             }
         }
+
         let is_full = self.is_full(&out);
         if !out.records.is_empty() {
             info!(count = out.records.len(), "transactional ids have expired");
@@ -247,16 +258,19 @@ impl TransactionMachine {
             TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, out),
             TransactionRequest::Attempted(id) => self.note_attempt(id),
             TransactionRequest::Export(switch) => self.export(&switch),
-            TransactionRequest::Import(switch, all) => self.import(&switch, &all, now, out),
+            TransactionRequest::Import(switch, producers) => {
+                self.import(&switch, &producers, now, out)
+            }
             TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
         };
         out.replies.push((ticket, reply));
     }
 
+    /// Counts the transactional ids in each state.
     fn survey(&self) -> [usize; 6] {
         let mut counts = [0; 6];
-        for one in self.transactions.values() {
-            if let Some(count) = counts.get_mut(one.status as usize) {
+        for transaction in self.transactions.values() {
+            if let Some(count) = counts.get_mut(transaction.status as usize) {
                 *count += 1;
             }
         }
@@ -265,18 +279,18 @@ impl TransactionMachine {
 }
 
 /// Checks the invariants of every change: a decided end never changes, and no epoch is used twice.
-fn assert_invariants(id: &str, known: &Transaction, next: &Transaction) {
+fn assert_invariants(id: &str, current: &Transaction, next: &Transaction) {
     assert!(
-        may_change_to(known.status, next.status),
+        may_change_to(current.status, next.status),
         "{id}: invalid transition to {} from {}",
         next.status.name(),
-        known.status.name()
+        current.status.name()
     );
     assert!(
-        next.producer_id != known.producer_id || next.producer_epoch >= known.producer_epoch,
+        next.producer_id != current.producer_id || next.producer_epoch >= current.producer_epoch,
         "{id}: the epoch went back to {} from {}",
         next.producer_epoch,
-        known.producer_epoch
+        current.producer_epoch
     );
 }
 
@@ -297,7 +311,7 @@ impl Machine for TransactionMachine {
             | TransactionRequest::MarkersWritten(_)
             | TransactionRequest::ProducerId(_) => true,
             TransactionRequest::AddPartitions { verify_only, .. } => !verify_only,
-            TransactionRequest::Import(_, all) => !all.is_empty(),
+            TransactionRequest::Import(_, producers) => !producers.is_empty(),
             _ => false,
         }
     }
@@ -355,10 +369,13 @@ impl Machine for TransactionMachine {
 
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
         self.level = image.features.level(features::TRANSACTION_VERSION);
-        self.settings = self.settings_now.as_ref().map_or(self.settings, |now| now());
+        if let Some(settings_now) = &self.settings_now {
+            self.settings = settings_now();
+        }
+
         let before = std::mem::replace(&mut self.image, image.clone());
         self.topics_changed(&before);
-        self.is_held = switching::is_held(image);
+        self.is_held_for_switch = switching::is_held_for_switch(image);
         if switching::have_moved(image) && !self.transactions.is_empty() {
             self.expire(now)
         } else {

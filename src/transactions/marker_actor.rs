@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::{Id, JoinError, JoinSet};
 
-use crate::addressing::{apply_response, give_back, requests};
+use crate::addressing::{apply_response, build_requests, make_pending_again};
 use crate::machine::TransactionMachine;
 use crate::request::{Markers, TransactionReply, TransactionRequest, Written};
 use vltava_metadata::Image;
@@ -163,6 +163,7 @@ impl MarkerSender {
             return;
         }
         link.has_request = true;
+
         let under_way = link.under_way.lock().len();
         let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
         if max == 0 {
@@ -170,6 +171,7 @@ impl MarkerSender {
             ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
             return;
         }
+
         let request = TransactionRequest::AwaitMarkers { afresh: !link.has_polled, max };
         let shards = self.spec.shards.clone();
         let asking = async move { shards.ask_in(shard, request).await };
@@ -179,7 +181,8 @@ impl MarkerSender {
         );
     }
 
-    /// Starts to deliver the markers in a shard's answer.
+    /// Starts a delivery for the markers in a shard's answer, and then asks the shard again.
+    /// Markers that are already being written are skipped.
     fn deliver_markers(
         &mut self,
         shard: ShardKey,
@@ -199,15 +202,19 @@ impl MarkerSender {
             });
             return;
         };
+
         link.has_polled = true;
-        let fresh = |one: &Markers| link.under_way.lock().insert(written(one));
-        let fresh: Vec<Markers> = markers.into_iter().filter(fresh).collect();
+        let mut fresh = markers;
+        fresh.retain(|transaction| link.under_way.lock().insert(written(transaction)));
         let under_way = link.under_way.clone();
         let held_up = link.held_up.clone();
         let delivery = Delivery::new(self.spec.clone(), shard, fresh, under_way, held_up);
+
         let deliveries = self.deliveries.clone();
         // The send cannot fail: the channel's receiver lives as long as this actor.
-        let handing = async move { drop(deliveries.send(delivery).await) };
+        let handing = async move {
+            let _ = deliveries.send(delivery).await;
+        };
         ctx.spawn(wrap_future::<_, Self>(handing).map(move |(), sender, ctx| {
             if needs_producer_id {
                 sender.send_producer_id(shard, ctx);
@@ -217,14 +224,16 @@ impl MarkerSender {
         }));
     }
 
+    /// Allocates a producer id and passes it to the shard, which needs it to abort a transaction
+    /// whose epochs are exhausted. Then asks the shard for markers again.
     fn send_producer_id(&self, shard: ShardKey, ctx: &mut Context<Self>) {
         let shards = self.spec.shards.clone();
         let id = (self.spec.producer_ids)();
-        let bringing = async move {
-            let brought = TransactionRequest::ProducerId(id.await?);
-            shards.ask_in(shard, brought).await
+        let sending = async move {
+            let request = TransactionRequest::ProducerId(id.await?);
+            shards.ask_in(shard, request).await
         };
-        ctx.spawn(wrap_future::<_, Self>(bringing).map(move |answer, _, ctx| {
+        ctx.spawn(wrap_future::<_, Self>(sending).map(move |answer, _, ctx| {
             let pause = pause_after(&answer);
             ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
         }));
@@ -258,7 +267,9 @@ async fn run_deliveries(mut receiver: mpsc::Receiver<Delivery>) {
                     resume_unwind(panic);
                 }
             }
-            Some(delivery) = receiver.recv() => drop(running.spawn_local(delivery.run())),
+            Some(delivery) = receiver.recv() => {
+                running.spawn_local(delivery.run());
+            }
             else => return,
         }
     }
@@ -271,11 +282,12 @@ pub(super) fn pause_after(answer: &Result<TransactionReply, ErrorCode>) -> Durat
     if has_taken_it { Duration::ZERO } else { BACKOFF.after(u32::MAX).delay() }
 }
 
-fn written(one: &Markers) -> Written {
+/// Identifies a transaction in the report that its markers are written.
+fn written(transaction: &Markers) -> Written {
     Written {
-        transactional_id: one.transactional_id.clone(),
-        producer_id: one.producer_id,
-        producer_epoch: one.producer_epoch,
+        transactional_id: transaction.transactional_id.clone(),
+        producer_id: transaction.producer_id,
+        producer_epoch: transaction.producer_epoch,
     }
 }
 
@@ -286,6 +298,7 @@ type ReportAnswer = (Result<TransactionReply, ErrorCode>, Vec<Written>);
 struct Delivery {
     spec: MarkerSpec,
     shard: ShardKey,
+    /// The transactions that still lack markers.
     open: Vec<Markers>,
     /// The answers of leaders, as they come.
     leader_answers: JoinSet<Result<WriteTxnMarkersResponse, ErrorCode>>,
@@ -298,8 +311,10 @@ struct Delivery {
     /// The complete transactions whose report the shard has refused.
     refused: Vec<Written>,
     under_way: UnderWay,
-    /// How many transactions of the shard are held up, and how many of these are in this delivery.
-    held_up: (Arc<AtomicUsize>, usize),
+    /// The number of the shard's transactions that are held up, over all its deliveries.
+    shard_held_up: Arc<AtomicUsize>,
+    /// What this delivery has added to `shard_held_up`.
+    held_up: usize,
     /// The counts of waiting transactions, for the metrics.
     waiting: Waiting,
 }
@@ -319,7 +334,7 @@ impl Delivery {
         under_way: UnderWay,
         held_up: Arc<AtomicUsize>,
     ) -> Self {
-        let mut new = Self {
+        let mut delivery = Self {
             unreported: open.iter().map(written).collect(),
             spec,
             shard,
@@ -329,26 +344,30 @@ impl Delivery {
             reports: JoinSet::new(),
             refused: Vec::new(),
             under_way,
-            held_up: (held_up, 0),
+            shard_held_up: held_up,
+            held_up: 0,
             waiting: Waiting::default(),
         };
-        new.set_waiting(Waiting { under_way: new.open.len(), ..Waiting::default() }, 0);
-        new
+        delivery.set_waiting(Waiting { under_way: delivery.open.len(), ..Waiting::default() }, 0);
+        delivery
     }
 
-    fn set_waiting(&mut self, now: Waiting, held_up: usize) {
-        let before = std::mem::replace(&mut self.waiting, now);
-        self.spec.metrics.transactions.wait_for(before, now);
-        let before = std::mem::replace(&mut self.held_up.1, held_up);
-        self.held_up.0.fetch_add(held_up, Ordering::Relaxed);
-        self.held_up.0.fetch_sub(before, Ordering::Relaxed);
+    /// Updates this delivery's share of the metrics, and of the shard's count of held-up
+    /// transactions.
+    fn set_waiting(&mut self, waiting: Waiting, held_up: usize) {
+        let before = std::mem::replace(&mut self.waiting, waiting);
+        self.spec.metrics.transactions.wait_for(before, waiting);
+
+        let before = std::mem::replace(&mut self.held_up, held_up);
+        self.shard_held_up.fetch_add(held_up, Ordering::Relaxed);
+        self.shard_held_up.fetch_sub(before, Ordering::Relaxed);
     }
 
     /// Removes transactions from those in progress.
     fn end_work_on(&self, done: &[Written]) {
         let mut under_way = self.under_way.lock();
-        for one in done {
-            under_way.remove(one);
+        for transaction in done {
+            under_way.remove(transaction);
         }
     }
 
@@ -367,11 +386,13 @@ impl Delivery {
             if self.is_done() || (!leads && self.leader_answers.is_empty()) {
                 return;
             }
+
             let without_leader = if leads { self.send_to_leaders() } else { 0 };
             rounds += 1;
             if rounds == LASTING_ROUNDS {
                 self.warn_of_delay(without_leader);
             }
+
             // Some transactions have no partitions to mark, and are complete at once.
             self.report_to_shard();
             let is_longest = backoff.is_longest();
@@ -383,7 +404,7 @@ impl Delivery {
     fn warn_of_delay(&self, without_leader: usize) {
         let partition = self.shard.0;
         let unreported = self.unreported.len();
-        let id = self.unreported.first().map(|one| &*one.transactional_id);
+        let id = self.unreported.first().map(|transaction| &*transaction.transactional_id);
         let without_markers = self.open.len();
         tracing::warn!(
             partition,
@@ -399,7 +420,7 @@ impl Delivery {
     /// a partition that has no leader.
     fn send_to_leaders(&mut self) -> usize {
         let image = self.spec.image.load_full();
-        let (requests, without_leader) = requests(&image, self.shard.1, &mut self.open);
+        let (requests, without_leader) = build_requests(&image, self.shard.1, &mut self.open);
         for (leader, request) in requests {
             let sink = self.spec.sink.clone();
             let asking = self.leader_answers.spawn_local(async move {
@@ -426,14 +447,16 @@ impl Delivery {
         }
     }
 
+    /// Applies a leader's response, and reports the transactions that it completes.
     fn leader_answered(
         &mut self,
         answer: Result<(Id, Result<WriteTxnMarkersResponse, ErrorCode>), JoinError>,
     ) {
-        let panicked = |error: JoinError| (error.id(), Err(ErrorCode::UnknownServerError));
-        let (asking, answer) = answer.unwrap_or_else(panicked);
-        let Some(leader) = self.awaited_leaders.remove(&asking) else { return };
-        give_back(&mut self.open, leader);
+        let (task, answer) =
+            answer.unwrap_or_else(|error| (error.id(), Err(ErrorCode::UnknownServerError)));
+        let Some(leader) = self.awaited_leaders.remove(&task) else { return };
+
+        make_pending_again(&mut self.open, leader);
         match answer {
             Ok(response) => {
                 let marked = apply_response(&mut self.open, &response);
@@ -447,22 +470,30 @@ impl Delivery {
     /// Counts the transactions that wait for a retry. With `is_late`, those awaiting a response also count as held up.
     fn count_waiting(&mut self, without_leader: usize, is_late: bool) {
         let under_way = self.open.len();
-        let waiting = self.open.iter().filter(|one| !one.partitions.is_empty()).count();
+        let waiting =
+            self.open.iter().filter(|transaction| !transaction.partitions.is_empty()).count();
         let retried = waiting.saturating_sub(without_leader);
         let held_up = if is_late { under_way } else { waiting };
         self.set_waiting(Waiting { under_way, retried, without_leader }, held_up);
     }
 
-    /// Reports the complete transactions to the shard. Its answer may take long, if a replica of its log hangs. A
-    /// transaction that a partition refused stays as it is, as in Kafka.
+    /// Reports the transactions that have all their markers to the shard, together with those whose
+    /// report has failed. Each report runs on its own task, because it may take long if a replica
+    /// of the shard's log hangs. A transaction that a partition refused is never reported, as in
+    /// Kafka.
     fn report_to_shard(&mut self) {
-        let is_done = |one: &mut Markers| one.partitions.is_empty() && one.asked.is_empty();
         let mut done = std::mem::take(&mut self.refused);
-        let ended = self.open.extract_if(.., is_done).filter(|one| !one.is_refused);
-        done.extend(ended.map(|one| written(&one)));
+        let ended = self
+            .open
+            .extract_if(.., |transaction| {
+                transaction.partitions.is_empty() && transaction.asked.is_empty()
+            })
+            .filter(|transaction| !transaction.is_refused);
+        done.extend(ended.map(|transaction| written(&transaction)));
+
         for done in done.chunks(REPORT_MAX) {
             self.end_work_on(done);
-            self.unreported.retain(|one| !done.contains(one));
+            self.unreported.retain(|transaction| !done.contains(transaction));
             let shards = self.spec.shards.clone();
             let shard = self.shard;
             let done = done.to_vec();
@@ -473,14 +504,17 @@ impl Delivery {
         }
     }
 
+    /// Handles the shard's answer to a report, and queues the transactions that must be reported
+    /// again.
     fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
         // A panic in the reporting task ends the actor, like any panic in a delivery.
         let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+
         // The shard hands out no transaction twice, so this actor must repeat a report that has failed. But only a
         // failed one: before transaction version 2, a repeated report would complete the producer's next transaction
         // without its markers.
         let again = match answer {
-            Ok(TransactionReply::NotCompleted(some)) => some,
+            Ok(TransactionReply::NotCompleted(not_completed)) => not_completed,
             // The shard's mailbox was full, or too few replicas are in sync.
             Ok(TransactionReply::Refused(_)) | Err(ErrorCode::CoordinatorNotAvailable) => done,
             Ok(_) => return,
@@ -490,6 +524,7 @@ impl Delivery {
                 return;
             }
         };
+
         tracing::debug!(?self.shard, count = again.len(), "a report to a shard will be repeated");
         // Mark these transactions as in progress again: if a restarted shard hands them out, their markers must not be
         // written in parallel.

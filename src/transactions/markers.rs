@@ -18,8 +18,12 @@ use vltava_coordinator::{Decision, Ticket};
 use vltava_protocol::types::Millis;
 
 impl TransactionMachine {
-    /// Handles the marker sender's request for work: replies at once, or when a transaction needs markers. An earlier
-    /// waiting request gets `Done` and is not repeated: otherwise the two would replace each other for ever.
+    /// Handles the marker sender's request for up to `max` transactions: replies at once, or later
+    /// when a transaction needs markers. With `afresh`, transactions that were handed out before
+    /// count too.
+    ///
+    /// An earlier waiting request gets `Done`, after which the sender does not repeat it. Otherwise
+    /// the two requests would replace each other for ever.
     pub(super) fn await_markers(
         &mut self,
         ticket: Ticket,
@@ -33,17 +37,21 @@ impl TransactionMachine {
         if afresh {
             self.handed.clear();
         }
+
         let open: Vec<Arc<str>> =
             self.preparing.difference(&self.handed).take(max).cloned().collect();
-        let needs_id = !self.wanting_id.is_empty();
+        let needs_id = !self.needing_producer_id.is_empty();
         if open.is_empty() && !needs_id {
             self.sender = Some(ticket);
             return;
         }
-        let markers = |id: &Arc<str>| Some(markers(id, self.transactions.get(id)?));
-        let found = open.iter().filter_map(markers).collect();
+
+        let markers = open
+            .iter()
+            .filter_map(|id| Some(markers_for(id, self.transactions.get(id)?)))
+            .collect();
         self.handed.extend(open);
-        out.replies.push((ticket, work(found, needs_id)));
+        out.replies.push((ticket, markers_reply(markers, needs_id)));
     }
 
     /// Hands a newly decided commit or abort to the marker sender, if that is waiting for work.
@@ -56,17 +64,18 @@ impl TransactionMachine {
         let Some(ticket) = self.sender.take() else { return };
         let id: Arc<str> = transactional_id.into();
         self.handed.insert(id.clone());
-        out.replies.push((ticket, work(vec![markers(&id, prepared)], false)));
+        out.replies.push((ticket, markers_reply(vec![markers_for(&id, prepared)], false)));
     }
 
     /// Asks the marker sender for a producer id, if that is waiting for work.
     pub(super) fn ask_for_id(&mut self, out: &mut Decision<Self>) {
         if let Some(ticket) = self.sender.take() {
-            out.replies.push((ticket, work(Vec::new(), true)));
+            out.replies.push((ticket, markers_reply(Vec::new(), true)));
         }
     }
 
-    /// Completes transactions whose markers are all written.
+    /// Writes the final state of the transactions whose markers are all written. A report that does
+    /// not match the id's ending transaction is out of date, and is ignored.
     pub(super) fn markers_written(
         &mut self,
         written: &[Written],
@@ -74,30 +83,35 @@ impl TransactionMachine {
         out: &mut Decision<Self>,
     ) -> TransactionReply {
         let written: BTreeSet<&Written> = written.iter().collect();
-        let mut left = Vec::new();
-        for one in written {
-            let Some(known) = self.transactions.get(&one.transactional_id) else { continue };
-            let is_it = known.status.is_preparing()
-                && known.producer_id == one.producer_id
-                && known.producer_epoch == one.producer_epoch;
-            if !is_it {
+        let mut failed = Vec::new();
+        for report in written {
+            let Some(current) = self.transactions.get(&report.transactional_id) else { continue };
+            let is_same_transaction = current.status.is_preparing()
+                && current.producer_id == report.producer_id
+                && current.producer_epoch == report.producer_epoch;
+            if !is_same_transaction {
                 continue;
             }
-            let next = complete(known, now);
+
+            let next = complete(current, now);
             // A failed write must not block other transactions. The marker sender reports this one again.
-            if self.write(&one.transactional_id, &next, out).is_err() {
-                left.push(one.clone());
+            if self.write(&report.transactional_id, &next, out).is_err() {
+                failed.push(report.clone());
             }
         }
-        if left.is_empty() { TransactionReply::Done } else { TransactionReply::NotCompleted(left) }
+        if failed.is_empty() {
+            TransactionReply::Done
+        } else {
+            TransactionReply::NotCompleted(failed)
+        }
     }
 }
 
-const fn work(markers: Vec<Markers>, needs_producer_id: bool) -> TransactionReply {
+const fn markers_reply(markers: Vec<Markers>, needs_producer_id: bool) -> TransactionReply {
     TransactionReply::Markers { markers, needs_producer_id }
 }
 
-fn markers(id: &Arc<str>, prepared: &Transaction) -> Markers {
+fn markers_for(id: &Arc<str>, prepared: &Transaction) -> Markers {
     Markers {
         transactional_id: id.clone(),
         producer_id: prepared.producer_id,

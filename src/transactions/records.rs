@@ -32,21 +32,21 @@ pub(super) enum Entry {
     Unknown,
 }
 
-/// The record of an id's state, at a level of `transaction.version`.
+/// Encodes the state of a transactional id. `level` is the cluster's `transaction.version`, which
+/// decides the version of the record.
 pub(super) fn transaction(
     transactional_id: &str,
     state: &Transaction,
     level: i16,
 ) -> Result<StoredRecord, EncodeError> {
     let is_tagged = level >= 1;
-    let schema =
-        |(topic, partitions): (&Arc<str>, &std::collections::BTreeSet<i32>)| PartitionsSchema {
-            topic: topic.to_string(),
-            partition_ids: partitions.iter().copied().collect(),
-            ..Default::default()
-        };
-    let partitions = (state.status != Status::Empty)
-        .then(|| state.partitions.iter().map(schema).collect::<Vec<_>>());
+    let topics = state.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
+        topic: topic.to_string(),
+        partition_ids: partitions.iter().copied().collect(),
+        ..Default::default()
+    });
+    let partitions = if state.status == Status::Empty { None } else { Some(topics.collect()) };
+
     let mut value = TransactionLogValue {
         producer_id: state.producer_id,
         producer_epoch: state.producer_epoch,
@@ -62,6 +62,7 @@ pub(super) fn transaction(
         value.next_producer_id = state.next_producer_id;
         value.client_transaction_version = state.client_version;
     }
+
     let value = TransactionValue::TransactionLog(value).encode(i16::from(is_tagged))?;
     Ok(StoredRecord { key: key(transactional_id)?, value: Some(value) })
 }
@@ -77,7 +78,7 @@ fn key(transactional_id: &str) -> Result<bytes::Bytes, EncodeError> {
     TransactionKey::TransactionLog(key).encode()
 }
 
-/// Reads a record.
+/// Decodes a record. One with an unknown key type or an unknown state is [`Entry::Unknown`].
 pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     if record.key.get(..2) != Some(&[0, 0]) {
         return Ok(Entry::Unknown);
@@ -87,6 +88,7 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     let Some(value) = record.value.clone() else {
         return Ok(Entry::Transaction { transactional_id, state: None });
     };
+
     let TransactionValue::TransactionLog(value) = TransactionValue::decode(0, value)?;
     let Some(status) = Status::from_id(value.transaction_status) else {
         return Ok(Entry::Unknown);
@@ -95,6 +97,7 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     for schema in value.transaction_partitions.unwrap_or_default() {
         partitions.entry(schema.topic.into()).or_default().extend(schema.partition_ids);
     }
+
     let state = Transaction {
         producer_id: value.producer_id,
         previous_producer_id: value.previous_producer_id,

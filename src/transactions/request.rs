@@ -87,9 +87,10 @@ pub enum TransactionRequest {
     ProducerId(i64),
     /// The producer with this transactional id has tried to add a topic that does not exist.
     Attempted(String),
-    /// Give all ids, for a switch that leaves this cluster.
+    /// Return all transactional ids, for a switch that moves the clients away from this cluster.
     Export(SwitchId),
-    /// Store the ids of another cluster. Without any, this only shows that the shard is loaded.
+    /// Store the transactional ids of another cluster. With none, this only checks that the shard
+    /// is loaded.
     Import(SwitchId, Vec<answers::Producer>),
     /// Count the transactions in each state, for the metrics.
     Survey,
@@ -159,7 +160,8 @@ pub enum TransactionReply {
     NotCompleted(Vec<Written>),
     /// Answers [`TransactionRequest::Survey`] with the number of transactions in each state, by state number.
     Survey([usize; 6]),
-    /// Answers [`TransactionRequest::Export`] with all ids, or with one whose transaction has not ended.
+    /// Answers [`TransactionRequest::Export`] with all ids. The error is an id whose transaction
+    /// has not ended.
     Exported(Result<Vec<answers::Producer>, String>),
     /// Answers any request that the shard cannot handle.
     Refused(ErrorCode),
@@ -169,7 +171,7 @@ impl TransactionReply {
     /// Whether the reply is an error that is fatal for the producer or its transaction. A deposed coordinator could
     /// send one from stale state.
     pub fn is_fatal_for_producer(&self) -> bool {
-        let is_final = |code: ErrorCode| {
+        let is_fatal = |code: ErrorCode| {
             matches!(
                 code,
                 ErrorCode::ProducerFenced
@@ -179,8 +181,8 @@ impl TransactionReply {
             )
         };
         match self {
-            Self::Init(Err(code)) | Self::End(Err(code)) => is_final(*code),
-            Self::AddPartitions(results) => results.iter().any(|(_, code)| is_final(*code)),
+            Self::Init(Err(code)) | Self::End(Err(code)) => is_fatal(*code),
+            Self::AddPartitions(results) => results.iter().any(|(_, code)| is_fatal(*code)),
             _ => false,
         }
     }

@@ -28,7 +28,7 @@ pub enum Status {
 }
 
 /// States that Kafka knows and this coordinator never enters. Clients may filter by them.
-const PASSING_NAMES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const UNUSED_STATE_NAMES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 impl Status {
     /// Every state.
@@ -65,7 +65,7 @@ impl Status {
 
     /// Whether Kafka has a state of this name.
     pub(crate) fn is_name(name: &str) -> bool {
-        PASSING_NAMES.contains(&name) || Self::ALL.iter().any(|status| status.name() == name)
+        UNUSED_STATE_NAMES.contains(&name) || Self::ALL.iter().any(|status| status.name() == name)
     }
 
     /// Whether the transaction is ending: the decision is written, and markers are missing.
@@ -143,7 +143,7 @@ impl Transaction {
     }
 
     /// Whether the transaction contains the partition.
-    pub(super) fn holds(&self, topic: &str, partition: PartitionId) -> bool {
+    pub(super) fn contains(&self, topic: &str, partition: PartitionId) -> bool {
         self.partitions.get(topic).is_some_and(|held| held.contains(&partition))
     }
 }
@@ -159,6 +159,7 @@ pub(super) const fn may_change_to(from: Status, to: Status) -> bool {
         _ => true,
     }
 }
+
 /// Whether a producer with this epoch needs another id.
 pub(crate) const fn is_epoch_exhausted(epoch: i16) -> bool {
     epoch >= i16::MAX - 1

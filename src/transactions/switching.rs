@@ -13,15 +13,16 @@ use vltava_protocol::mirrors::answers::Producer;
 use vltava_protocol::mirrors::switch::{Stage, SwitchId};
 use vltava_protocol::types::Millis;
 
-/// Whether no transaction may begin, and no epoch rise without one.
-pub(super) fn is_held(image: &Image) -> bool {
+/// Whether a switch is moving the clients away, or has done so. Then no transaction may begin, and
+/// an epoch may rise only to end an open transaction.
+pub(super) fn is_held_for_switch(image: &Image) -> bool {
     switches::leaving(image).is_some() || switches::moved(image).is_some()
 }
 
 /// Whether all ids belong to another cluster.
 pub(super) fn have_moved(image: &Image) -> bool {
     switches::moved(image).is_some()
-        && switches::under_way(image).is_none_or(|(_, it)| it.stage != Stage::Opening)
+        && switches::under_way(image).is_none_or(|(_, switch)| switch.stage != Stage::Opening)
 }
 
 fn exported(name: &str, state: &Transaction) -> Producer {
@@ -37,18 +38,24 @@ fn exported(name: &str, state: &Transaction) -> Producer {
 
 impl TransactionMachine {
     /// Whether a producer must wait for the end of a switch.
-    pub(super) fn holds_back(&self, transactional_id: &str) -> bool {
-        self.is_held && !self.ongoing.contains(transactional_id)
+    pub(super) fn must_wait_for_switch(&self, transactional_id: &str) -> bool {
+        self.is_held_for_switch && !self.ongoing.contains(transactional_id)
     }
 
+    /// Returns all transactional ids of the shard, once none of them has an unfinished transaction.
     pub(super) fn export(&self, switch: &SwitchId) -> TransactionReply {
         if switches::in_stage(&self.image, switch, &[Stage::Leaving]).is_none() {
             return TransactionReply::Refused(ErrorCode::CoordinatorLoadInProgress);
         }
-        TransactionReply::Exported(match self.ongoing.first().or(self.preparing.first()) {
-            Some(open) => Err(open.to_string()),
-            None => Ok(self.transactions.iter().map(|(name, it)| exported(name, it)).collect()),
-        })
+
+        if let Some(unfinished) = self.ongoing.first().or(self.preparing.first()) {
+            return TransactionReply::Exported(Err(unfinished.to_string()));
+        }
+        TransactionReply::Exported(Ok(self
+            .transactions
+            .iter()
+            .map(|(name, state)| exported(name, state))
+            .collect()))
     }
 
     /// Stores as many producers as one batch holds. The caller repeats the request until the reply is `Done`.
@@ -59,11 +66,14 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> TransactionReply {
-        self.store(switch, producers, now, out)
+        self.store_imported(switch, producers, now, out)
             .map_or_else(TransactionReply::Refused, |()| TransactionReply::Done)
     }
 
-    fn store(
+    /// Writes the states of producers from another cluster. Returns `CONCURRENT_TRANSACTIONS` if
+    /// the caller must repeat the request: when the batch is full, or when an id still has an
+    /// unfinished transaction here, which is aborted if it is open.
+    fn store_imported(
         &mut self,
         switch: &SwitchId,
         producers: &[Producer],
@@ -75,33 +85,41 @@ impl TransactionMachine {
         {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        for Producer { name, current, former, timeout_ms, status, client_version } in producers {
+
+        for producer in producers {
+            let Producer { name, timeout_ms, status, client_version, .. } = producer;
+            let (producer_id, producer_epoch) = producer.current;
+            let (previous_producer_id, last_producer_epoch) = producer.former;
+            // Only ids without an unfinished transaction are exported.
             let status = Status::from_id(*status)
-                .filter(|it| it.may_expire())
+                .filter(|status| status.may_expire())
                 .ok_or(ErrorCode::InvalidRequest)?;
+
             match self.transactions.get(name.as_str()) {
-                // The producer may have gone on here already.
-                Some(known)
-                    if known.producer_id == current.0 && known.producer_epoch >= current.1 =>
+                // The id was imported before, and the producer may already have continued here.
+                Some(local)
+                    if local.producer_id == producer_id
+                        && local.producer_epoch >= producer_epoch =>
                 {
                     continue;
                 }
                 _ if self.is_full(out) => return Err(ErrorCode::ConcurrentTransactions),
-                Some(known) if !known.status.may_expire() => {
-                    if known.status == Status::Ongoing {
+                Some(local) if !local.status.may_expire() => {
+                    if local.status == Status::Ongoing {
                         self.abort_as_server(name, None, now, out)?;
                     }
                     return Err(ErrorCode::ConcurrentTransactions);
                 }
                 _ => {}
             }
+
             let state = Transaction {
-                producer_epoch: current.1,
-                previous_producer_id: former.0,
-                last_producer_epoch: former.1,
+                producer_epoch,
+                previous_producer_id,
+                last_producer_epoch,
                 status,
                 client_version: *client_version,
-                ..Transaction::new(current.0, *timeout_ms, now)
+                ..Transaction::new(producer_id, *timeout_ms, now)
             };
             let record = crate::records::transaction(name, &state, self.level);
             out.records.push(record.map_err(|_| ErrorCode::InvalidRequest)?);

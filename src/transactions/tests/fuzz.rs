@@ -200,7 +200,7 @@ fn add(shard: &mut Shard, world: &World, id: &'static str, dice: &mut Random) ->
         client_version: *dice.one(&[0, 2]),
     });
     let known = shard.machine.transactions.get(id);
-    let has = |one: &TopicPartition| known.is_some_and(|known| known.holds("t", one.partition));
+    let has = |one: &TopicPartition| known.is_some_and(|known| known.contains("t", one.partition));
     for (_, reply) in &replies {
         let TransactionReply::AddPartitions(answers) = reply else { continue };
         for (one, code) in answers {
