@@ -32,7 +32,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::create_topics::CreatableTopicConfig;
-use vltava_protocol::wire::records::{BatchHeader, split};
+use vltava_protocol::wire::records::{BatchHeader, Record, split};
 use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::table::PartitionTable;
@@ -42,9 +42,9 @@ use vltava_runtime::logging::LogRateLimit;
 /// The headers of a record that its copy keeps: they say how its key and its value are to be read.
 const KEPT_HEADERS: [&str; 3] = ["__key_schema_id", "__value_schema_id", MASKED];
 /// The topic's setting that allows groups to use it as a queue.
-const ALLOWED: &str = "errors.deadletterqueue.group.enable";
+const QUEUE_ENABLE_SETTING: &str = "errors.deadletterqueue.group.enable";
 /// The group setting that copies the original keys and values into dead letters.
-const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+const COPY_RECORD_SETTING: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// The maximum number of attempts to send a batch of dead letters.
 const ATTEMPTS: u32 = 5;
@@ -71,7 +71,7 @@ struct Originals {
 /// The topic partition that dead letters are written to.
 struct Queue {
     topic: String,
-    place: TopicIdPartition,
+    id: TopicIdPartition,
     leader: NodeId,
     bytes_max: usize,
     is_encrypted: bool,
@@ -95,7 +95,8 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// Creates a topic with these settings, and waits until this node's metadata has it.
     pub create_topic: Box<dyn Fn(String, Vec<CreatableTopicConfig>) -> Creating + Send + Sync>,
-    /// Masks all tags in the first of a topic's batches. A topic without tags gets all back as they are.
+    /// Masks all tagged fields in the first of a topic's batches. For a topic without tags, it
+    /// returns all batches unchanged.
     pub mask: Box<dyn Fn(TopicIdPartition, Bytes) -> Masking + Send + Sync>,
 }
 
@@ -106,6 +107,10 @@ pub fn writer(context: Context, peers: Peers) -> Box<WriteLetters> {
     Box::new(move |letters| Box::pin(write(context.clone(), peers.clone(), letters)))
 }
 
+/// Writes the dead letters of some records to their group's queue, batch by batch.
+///
+/// A retriable error is retried a few times, and any other error ends the writing. A dead letter
+/// that is too large is skipped, and its error is returned after the others are written.
 async fn write(
     context: Arc<Context>,
     peers: Arc<Peers>,
@@ -113,14 +118,16 @@ async fn write(
 ) -> Result<(), ErrorCode> {
     let mut from = 0;
     let mut result = Ok(());
-    // One retry budget for all these dead letters: an unavailable object store must not block the group for long.
+    // All reads of the originals share one retry budget, so that an unavailable object store does
+    // not block the group for long.
     let mut pauses = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
+
     while let Some(GivenUp { first: next, .. }) = letters.next(from) {
-        let originals = originals(&context, &letters, next, &mut pauses).await;
+        let originals = read_originals(&context, &letters, next, &mut pauses).await;
         for attempt in 1.. {
             match send(&context, &peers, &letters, next, &originals).await {
-                Ok(behind) => {
-                    from = behind;
+                Ok(after_batch) => {
+                    from = after_batch;
                     break;
                 }
                 Err(code @ ErrorCode::MessageTooLarge) => {
@@ -145,7 +152,9 @@ async fn send(
     from: Offset,
     originals: &Originals,
 ) -> Result<Offset, ErrorCode> {
-    let queue = queue(context, letters).await?;
+    let queue = find_or_create_queue(context, letters).await?;
+
+    // Encrypted keys and values must not end up in an unencrypted queue.
     let mut copied = &originals.records;
     let none = BTreeMap::new();
     if originals.are_encrypted && !queue.is_encrypted {
@@ -158,84 +167,98 @@ async fn send(
         }
         copied = &none;
     }
-    let range = (from, originals.last);
+
     let now = context.partitions.deletions().stamp(&context.clock);
-    let (records, next) = letters.batch(range, copied, now, queue.bytes_max);
+    let (records, next) = letters.batch(from..=originals.last, copied, now, queue.bytes_max);
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
-    let at = Target::new(&queue.topic, queue.place.partition).with_id(queue.place.topic_id);
-    let written = produce::send(&Peer(peers, queue.leader), at, records, PRODUCE_TIMEOUT_MS).await;
+
+    let target = Target::new(&queue.topic, queue.id.partition).with_id(queue.id.topic_id);
+    let written =
+        produce::send(&Peer(peers, queue.leader), target, records, PRODUCE_TIMEOUT_MS).await;
     context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
     Ok(written.map(|_| next)?)
 }
 
-/// The group's dead-letter queue. Creates its topic, if the broker may.
-async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorCode> {
+/// Finds the partition of the group's dead-letter queue for these records. If the topic is missing
+/// and the broker may create it, it is created with the encryption key of the source topic.
+async fn find_or_create_queue(
+    context: &Context,
+    letters: &DeadLetters,
+) -> Result<Queue, ErrorCode> {
     let image = context.image.load_full();
     let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();
     let config = context.config.load_full();
     let prefix = config.dead_letter_topic_name_prefix();
-    // The broker writes with its own rights, and records in the schemas topic can remove masked tags.
+    // The broker writes with its own rights, so a group must not name an internal topic. Records in
+    // the schemas topic could even remove masked tags.
     let is_internal = topic.starts_with("__") || topic == config.schema_registry_topic();
     if topic.is_empty() || is_internal || !topic.starts_with(prefix) {
         return Err(ErrorCode::InvalidConfig);
     }
-    if let Some(found) = find(&image, letters, &topic, &config)? {
-        return Ok(found);
+
+    if let Some(queue) = find_queue(&image, letters, &topic, &config)? {
+        return Ok(queue);
     }
     if !config.dead_letter_auto_create_topics_enable() {
         return Err(ErrorCode::InvalidConfig);
     }
+
     let mut configs = Vec::new();
     let source = context.partitions.get(&letters.id);
     let key = source.and_then(|replica| replica.settings().log.encryption_key.clone());
-    let settings = [(ALLOWED, "true"), ("message.timestamp.type", "CreateTime")];
+    let settings = [(QUEUE_ENABLE_SETTING, "true"), ("message.timestamp.type", "CreateTime")];
     for (name, value) in settings.into_iter().chain(key.as_deref().map(|key| (ENCRYPTION_KEY, key)))
     {
         let value = Some(value.to_owned());
         let setting = CreatableTopicConfig { name: name.to_owned(), value, ..Default::default() };
         configs.push(setting);
     }
+
     (context.create_topic)(topic.clone(), configs).await?;
-    let found = find(&context.image.load(), letters, &topic, &config)?;
-    found.ok_or(ErrorCode::UnknownTopicOrPartition)
+    find_queue(&context.image.load(), letters, &topic, &config)?
+        .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 fn group_setting<'a>(image: &'a Image, letters: &DeadLetters, name: &str) -> Option<&'a str> {
     image.configs.value(ResourceType::GROUP, &letters.group, name).map(str::trim)
 }
 
-/// Finds the partition for the dead letters in an existing queue topic.
-fn find(
+/// Finds the partition for the dead letters in a queue topic. Returns `None` if the topic does not
+/// exist, and `INVALID_CONFIG` if it does not allow its use as a queue.
+fn find_queue(
     image: &Image,
     letters: &DeadLetters,
     topic: &str,
     config: &Config,
 ) -> Result<Option<Queue>, ErrorCode> {
-    let Some(found) = image.topics.by_name(topic) else { return Ok(None) };
+    let Some(queue_topic) = image.topics.by_name(topic) else { return Ok(None) };
     let settings = image
         .configs
         .topic(topic)
-        .map(|own| LogConfig::lenient(config, own))
-        .filter(|one| one.takes_dead_letters)
+        .map(|overrides| LogConfig::lenient(config, overrides))
+        .filter(|settings| settings.takes_dead_letters)
         .ok_or(ErrorCode::InvalidConfig)?;
-    let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX).max(1);
+
+    let count = i32::try_from(queue_topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = letters.id.partition % count;
-    let leader = found.partition(partition).and_then(|registration| registration.leader());
-    let former = former_master_key(image, topic).and_then(master_key);
+    let leader = queue_topic.partition(partition).and_then(|registration| registration.leader());
+    let former_key = former_master_key(image, topic).and_then(master_key);
     Ok(Some(Queue {
         is_encrypted: settings.encryption_key.is_some()
-            || (former.is_some() && !settings.encryption_off),
+            || (former_key.is_some() && !settings.encryption_off),
         topic: topic.to_owned(),
-        place: TopicIdPartition { topic_id: found.id, partition },
+        id: TopicIdPartition { topic_id: queue_topic.id, partition },
         leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,
         bytes_max: usize::try_from(settings.max_message_bytes).unwrap_or(0),
     }))
 }
 
-/// The keys and values of the records from `from` on, if the group asks for them. Unreadable records are left out:
-/// their dead letters have only headers. A read from the object store is retried after each backoff in `pauses`.
-async fn originals(
+/// Reads the keys and values of the records from `from` on, if the group wants them copied.
+///
+/// Records that cannot be read are left out, so their dead letters have only headers. If the
+/// failure may be temporary, the read is retried after each backoff in `pauses`.
+async fn read_originals(
     context: &Context,
     letters: &DeadLetters,
     from: Offset,
@@ -243,27 +266,38 @@ async fn originals(
 ) -> Originals {
     let none_up_to =
         |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
-    let copies = group_setting(&context.image.load(), letters, COPIES)
+    let copies = group_setting(&context.image.load(), letters, COPY_RECORD_SETTING)
         .is_some_and(|copies| copies.eq_ignore_ascii_case("true"));
-    let Some(replica) = context.partitions.get(&letters.id).filter(|_| copies) else {
-        return none_up_to(letters.given_up.last().map(|some| some.last));
+    let replica = match context.partitions.get(&letters.id) {
+        Some(replica) if copies => replica,
+        _ => return none_up_to(letters.given_up.last().map(|range| range.last)),
     };
+
     let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
     loop {
         let lacked_key = awaits_master_key(&replica);
-        if let Some(originals) = read(context, &replica, letters, from).await {
+        if let Some(originals) = try_read_originals(context, &replica, letters, from).await {
             return originals;
         }
-        // The whole topic waits for its key, so this holds up nobody, and needs no limit.
+        // While the topic's master key is missing, nobody can read the topic. So this wait delays
+        // nobody, and needs no limit.
         if replica.leads() && (lacked_key || awaits_master_key(&replica)) {
             tokio::time::sleep(BACKOFF.delay()).await;
             continue;
         }
-        let is_there = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
-        let may_pass = is_there && (replica.is_diskless() || replica.is_tiered() || is_masked);
-        let Some(pause) = may_pass.then(|| pauses.next()).flatten() else { break };
+
+        // A retry can only help if the records still exist, and the read depends on more than the
+        // disk.
+        let is_in_log = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
+        let may_be_temporary =
+            is_in_log && (replica.is_diskless() || replica.is_tiered() || is_masked);
+        if !may_be_temporary {
+            break;
+        }
+        let Some(pause) = pauses.next() else { break };
         tokio::time::sleep(pause).await;
     }
+
     if UNREAD.passes() {
         tracing::warn!(
             group = %letters.group, partition = %letters.name, offset = from,
@@ -271,26 +305,28 @@ async fn originals(
         );
     }
     match letters.next(from) {
-        Some(some) if is_masked => unmaskable(some),
-        some => none_up_to(some.map(|some| some.last)),
+        Some(range) if is_masked => unmaskable(range),
+        range => none_up_to(range.map(|range| range.last)),
     }
 }
 
-/// Stands for records that cannot be masked, so that nobody takes their dead letters for tombstones.
+/// Placeholders for records that cannot be masked. They have no key or value, but a header that
+/// says so, lest their dead letters be taken for tombstones.
 fn unmaskable(GivenUp { first, last, .. }: GivenUp) -> Originals {
     let marked = Original { headers: vec![(MASKED, Bytes::from("value"))], ..Original::default() };
     let records = (first..=last).map(|offset| (offset, marked.clone())).collect_map();
     Originals { records, last, ..Default::default() }
 }
 
-/// Whether Vault has not given the topic's master key.
+/// Whether the topic's master key has not arrived from Vault yet.
 fn awaits_master_key(replica: &Replica) -> bool {
     let master = replica.settings().log.encryption_key.clone();
     replica.open_view().zip(master).is_some_and(|(view, master)| view.awaits_master_key(&master))
 }
 
-/// One attempt to read the original records.
-async fn read(
+/// Makes one attempt to read the original records from `from` on, from wherever they are stored,
+/// and masks their tagged fields. Returns `None` if that fails.
+async fn try_read_originals(
     context: &Context,
     replica: &Arc<Replica>,
     letters: &DeadLetters,
@@ -299,7 +335,8 @@ async fn read(
     let view = replica.view().await.ok()?;
     let wanted = letters.clone();
     let end = view.high_watermark();
-    let copied = match Remote::new(&context.partitions, replica, &view) {
+
+    let remote_batches = match Remote::new(&context.partitions, replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
             Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
         }
@@ -309,22 +346,24 @@ async fn read(
         }
         _ => None,
     };
+
     let log = replica.settings().log.clone();
     let reading = vltava_runtime::blocking::spawn_blocking(move || {
         let mut are_encrypted = log.encryption_key.is_some();
-        let batches = match copied {
+        let batches = match remote_batches {
             Some(batches) => batches,
             None => {
-                let found = view.read(from, READ_BYTES, true, end).ok()?;
+                let read = view.read(from, READ_BYTES, true, end).ok()?;
                 // A log stays encrypted with its last master key if the setting is merely removed.
                 are_encrypted |=
-                    !log.encryption_off && found.slices.iter().any(RecordsSlice::is_encrypted);
-                found.to_vec().ok()?.into()
+                    !log.encryption_off && read.slices.iter().any(RecordsSlice::is_encrypted);
+                read.to_vec().ok()?.into()
             }
         };
         Some((batches, are_encrypted))
     });
     let (batches, are_encrypted) = reading.await.ok()??;
+
     let batches = match (context.mask)(letters.id, batches).await {
         // A key has a tag, and keys cannot be masked.
         Err(ErrorCode::TopicAuthorizationFailed) => {
@@ -332,14 +371,15 @@ async fn read(
         }
         masked => masked.ok()?,
     };
+
     let collecting =
         vltava_runtime::blocking::spawn_blocking(move || collect(&batches, from, &wanted));
     let (records, last) = collecting.await.ok()?;
     Some(Originals { records, last, are_encrypted })
 }
 
-/// Collects the wanted records from `from` on, in whole batches, up to about a mebibyte. Also returns the last offset
-/// that was covered.
+/// Collects the `wanted` records from `from` on out of `batches`, up to about a mebibyte. Also
+/// returns the last offset that was examined.
 fn collect(
     batches: &[u8],
     from: Offset,
@@ -354,23 +394,24 @@ fn collect(
             if size > READ_BYTES {
                 return (originals, seen);
             }
-            match wanted.next(record.offset) {
-                None => return (originals, record.offset),
-                Some(next) if next.first == record.offset && record.offset >= from => {
-                    let [key, value] =
-                        [record.key, record.value].map(|bytes| bytes.map(Bytes::copy_from_slice));
-                    size += record.size_in_bytes;
-                    let headers = KEPT_HEADERS.into_iter().filter_map(|name| {
-                        let last = record.headers.filter(|it| it.key == name.as_bytes()).last()?;
-                        Some((name, Bytes::copy_from_slice(last.value?)))
-                    });
-                    originals
-                        .insert(record.offset, Original { key, value, headers: headers.collect() });
-                }
-                Some(_) => {}
+            let Some(next) = wanted.next(record.offset) else { return (originals, record.offset) };
+            if next.first == record.offset && record.offset >= from {
+                size += record.size_in_bytes;
+                originals.insert(record.offset, copy_record(&record));
             }
             seen = seen.max(record.offset);
         }
     }
     (originals, seen)
+}
+
+/// Copies a record's key and value, and the headers that are needed to read them.
+fn copy_record(record: &Record<'_>) -> Original {
+    let key = record.key.map(Bytes::copy_from_slice);
+    let value = record.value.map(Bytes::copy_from_slice);
+    let headers = KEPT_HEADERS.into_iter().filter_map(|name| {
+        let last = record.headers.filter(|header| header.key == name.as_bytes()).last()?;
+        Some((name, Bytes::copy_from_slice(last.value?)))
+    });
+    Original { key, value, headers: headers.collect() }
 }

@@ -21,42 +21,50 @@ pub struct Batch {
 /// The start offset that means "none": no range is clipped.
 const NO_START: Offset = NONE as Offset;
 
-/// The state of each record from `start` on, in as few ranges as possible.
+/// Merges the `known` and the `new` ranges into the state of each record from `start` on, in as few
+/// ranges as possible.
 ///
 /// If two ranges overlap, the one with more deliveries wins, and then the one with the higher state. So it does not
 /// matter which of them is newer, or whether one is written twice.
 pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
     let from = if start == NO_START { Offset::MIN } else { start };
-    let clipped = |batch: &Batch| Batch { first: batch.first.max(from), ..*batch };
-    let mut waiting: Vec<Batch> =
-        known.iter().chain(new).map(clipped).filter(|batch| batch.first <= batch.last).collect();
+    let mut waiting: Vec<Batch> = known
+        .iter()
+        .chain(new)
+        .map(|batch| Batch { first: batch.first.max(from), ..*batch })
+        .filter(|batch| batch.first <= batch.last)
+        .collect();
     waiting.sort_unstable_by_key(|batch| std::cmp::Reverse(batch.first));
-    // The ranges that start at or before the current offset, the winning one on top.
+
+    // Sweep over the offsets. `begun` has the ranges that start at or before the current offset, as
+    // delivery count, state and last offset, so that the winning range is on top.
     let mut begun: BinaryHeap<(i16, i8, Offset)> = BinaryHeap::new();
     let mut out: Vec<Batch> = Vec::new();
-    let mut at = Offset::MIN;
+    let mut offset = Offset::MIN;
     loop {
-        while let Some(batch) = waiting.pop_if(|batch| batch.first <= at) {
+        while let Some(batch) = waiting.pop_if(|batch| batch.first <= offset) {
             begun.push((batch.count, batch.state, batch.last));
         }
-        while begun.peek().is_some_and(|(_, _, last)| *last < at) {
+        while begun.peek().is_some_and(|(_, _, last)| *last < offset) {
             begun.pop();
         }
+
+        // The winning range decides until it ends, or until another range starts.
         let next = waiting.last().map(|batch| batch.first);
         match (begun.peek(), next) {
             (Some(&(count, state, last)), next) => {
                 let last = next.map_or(last, |next| last.min(next - 1));
-                push(&mut out, Batch { first: at, last, state, count });
+                push(&mut out, Batch { first: offset, last, state, count });
                 let Some(after) = last.checked_add(1) else { return out };
-                at = after;
+                offset = after;
             }
-            (None, Some(next)) => at = next,
+            (None, Some(next)) => offset = next,
             (None, None) => return out,
         }
     }
 }
 
-/// Adds a range, or makes the last one longer.
+/// Appends a range, or extends the last range if it is adjacent and has the same state and count.
 fn push(out: &mut Vec<Batch>, batch: Batch) {
     match out.last_mut() {
         Some(last)

@@ -34,13 +34,13 @@ pub trait ByPartition: Request + Send + Sync + 'static {
     fn response(results: Topics<Self::Result>) -> Self::Response;
 
     /// The number of a partition.
-    fn partition(of: &Self::Partition) -> PartitionId;
+    fn partition(data: &Self::Partition) -> PartitionId;
 
     /// The number of the partition that a result is about, and its error code.
     fn outcome(result: &Self::Result) -> (PartitionId, i16);
 
     /// The request to the partition's shard.
-    fn operation(of: Self::Partition) -> Operation;
+    fn operation(data: Self::Partition) -> Operation;
 
     /// The result in the shard's reply.
     ///
@@ -54,12 +54,15 @@ pub trait ByPartition: Request + Send + Sync + 'static {
 
 /// The response to a request that fails for all of its partitions.
 pub fn refuse<R: ByPartition>(request: R, code: ErrorCode) -> R::Response {
-    let refuse = |one: &R::Partition| R::refused(R::partition(one), code.into());
     let (_, topics) = request.into_parts();
-    let topic = |(id, partitions): (_, Vec<_>)| (id, partitions.iter().map(refuse).collect());
-    R::response(topics.into_iter().map(topic).collect())
+    let results = topics.into_iter().map(|(id, partitions)| {
+        let refusals = partitions.iter().map(|data| R::refused(R::partition(data), code.into()));
+        (id, refusals.collect())
+    });
+    R::response(results.collect())
 }
 
+/// Implements [`ByPartition`] for a request, given its [`Operation`] and the names of its types.
 macro_rules! by_partition {
     ($variant:ident, $module:ident: $request:ident { $topic:ident } => $response:ident { $topic_result:ident }) => {
         impl ByPartition for $module::$request {
@@ -86,7 +89,9 @@ macro_rules! by_partition {
                 response: &Self::Response,
             ) -> impl Iterator<Item = (TopicId, &Self::Result)> {
                 let topics = response.results.iter();
-                topics.flat_map(|topic| topic.partitions.iter().map(|one| (topic.topic_id, one)))
+                topics.flat_map(|topic| {
+                    topic.partitions.iter().map(|result| (topic.topic_id, result))
+                })
             }
 
             fn response(results: Topics<Self::Result>) -> Self::Response {
@@ -99,16 +104,16 @@ macro_rules! by_partition {
                 $module::$response { results, ..Default::default() }
             }
 
-            fn partition(of: &Self::Partition) -> PartitionId {
-                of.partition
+            fn partition(data: &Self::Partition) -> PartitionId {
+                data.partition
             }
 
             fn outcome(result: &Self::Result) -> (PartitionId, i16) {
                 (result.partition, result.error_code)
             }
 
-            fn operation(of: Self::Partition) -> Operation {
-                Operation::$variant(of)
+            fn operation(data: Self::Partition) -> Operation {
+                Operation::$variant(data)
             }
 
             fn result(reply: ShareReply) -> Result<Self::Result, Refusal> {

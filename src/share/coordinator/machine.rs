@@ -36,8 +36,8 @@ pub struct ShareMachine {
     pub(super) image: Arc<Image>,
     pub(super) metrics: Arc<ShareStateMetrics>,
     pub(super) states: BTreeMap<SharePartition, ShareState>,
-    /// The offset of the last snapshot or tombstone.
-    pub(super) last_whole: Offset,
+    /// The offset of the last snapshot or tombstone in the shard's log.
+    pub(super) last_snapshot_offset: Offset,
     /// The offset up to which redundant records were deleted.
     pub(super) pruned_to: Offset,
 }
@@ -51,7 +51,7 @@ impl ShareMachine {
             image,
             metrics: Arc::default(),
             states: BTreeMap::new(),
-            last_whole: 0,
+            last_snapshot_offset: 0,
             pruned_to: 0,
         }
     }
@@ -66,7 +66,8 @@ impl ShareMachine {
         Self { metrics, ..self }
     }
 
-    /// Adds a record to the batch that `out` will write, if it fits.
+    /// Adds a record to the batch that `out` will write. Fails if the record could not be encoded,
+    /// or takes more than half of a batch.
     pub(super) fn put(
         &self,
         record: Result<StoredRecord, EncodeError>,
@@ -90,13 +91,18 @@ impl ShareMachine {
             > self.settings.batch_bytes_max / 4
     }
 
-    fn apply_snapshot(&mut self, of: SharePartition, state: Option<Snapshot>, at: Offset) {
-        self.last_whole = at;
-        let updates_max = self.settings.updates_max;
-        match (state, self.states.get_mut(&of)) {
-            (None, _) => drop(self.states.remove(&of)),
-            (Some(state), Some(known)) => known.replace(state, at, updates_max),
-            (Some(state), None) => drop(self.states.insert(of, ShareState::new(state, at))),
+    /// Applies the snapshot at `offset` of the shard's log, or a tombstone if `snapshot` is `None`.
+    fn apply_snapshot(&mut self, key: SharePartition, snapshot: Option<Snapshot>, offset: Offset) {
+        self.last_snapshot_offset = offset;
+        let Some(snapshot) = snapshot else {
+            self.states.remove(&key);
+            return;
+        };
+        match self.states.get_mut(&key) {
+            Some(state) => state.replace(snapshot, offset, self.settings.updates_max),
+            None => {
+                self.states.insert(key, ShareState::new(snapshot, offset));
+            }
         }
     }
 }
@@ -112,17 +118,17 @@ impl Machine for ShareMachine {
 
     fn decide(&mut self, ticket: Ticket, request: ShareRequest, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let of = &request.partition;
+        let key = &request.partition;
         let reply = match &request.operation {
-            Operation::Initialize(wanted) => {
-                self.initialize(of, wanted, now, &mut out).map(ShareReply::Initialize)
+            Operation::Initialize(data) => {
+                self.initialize(key, data, now, &mut out).map(ShareReply::Initialize)
             }
-            Operation::Read(wanted) => self.read(of, wanted, now, &mut out).map(ShareReply::Read),
+            Operation::Read(data) => self.read(key, data, now, &mut out).map(ShareReply::Read),
             Operation::Write(change) => {
-                self.write(of, change, now, &mut out).map(ShareReply::Write)
+                self.write(key, change, now, &mut out).map(ShareReply::Write)
             }
-            Operation::Delete(_) => self.delete(of, &mut out).map(ShareReply::Delete),
-            Operation::Summary(_) => self.summary(of).map(ShareReply::Summary),
+            Operation::Delete(_) => self.delete(key, &mut out).map(ShareReply::Delete),
+            Operation::Summary(_) => self.summary(key).map(ShareReply::Summary),
         };
         out.replies.push((ticket, reply.unwrap_or_else(ShareReply::Refused)));
         out
@@ -136,25 +142,23 @@ impl Machine for ShareMachine {
         }
     }
 
+    /// Applies a snapshot, a tombstone or an update to the state of its share partition.
     fn apply(&mut self, offset: Offset, _: Millis, record: &StoredRecord) {
         match records::parse(record) {
-            Ok(Entry::Snapshot(of, state)) => self.apply_snapshot(of, state, offset),
-            Ok(Entry::Update(of, update)) => {
+            Ok(Entry::Snapshot(key, state)) => self.apply_snapshot(key, state, offset),
+            Ok(Entry::Update(key, update)) => {
                 // An update record should follow a snapshot. Without one, it is taken as the share partition's whole
                 // state.
-                let unknown = || {
-                    let start_offset = Offset::from(NONE);
-                    let complete_count = NONE;
-                    let snapshot_epoch = update.snapshot_epoch;
-                    let state = Snapshot {
-                        snapshot_epoch,
-                        start_offset,
-                        complete_count,
+                let state = self.states.entry(key).or_insert_with(|| {
+                    let snapshot = Snapshot {
+                        snapshot_epoch: update.snapshot_epoch,
+                        start_offset: Offset::from(NONE),
+                        complete_count: NONE,
                         ..Default::default()
                     };
-                    ShareState::new(state, offset)
-                };
-                self.states.entry(of).or_insert_with(unknown).update(&update);
+                    ShareState::new(snapshot, offset)
+                });
+                state.update(&update);
             }
             Ok(Entry::Unknown) => {}
             Err(cause) => {
@@ -171,7 +175,9 @@ impl Machine for ShareMachine {
     }
 
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
-        self.settings = self.settings_now.as_ref().map_or(self.settings, |now| now());
+        if let Some(settings_now) = &self.settings_now {
+            self.settings = settings_now();
+        }
         let before = std::mem::replace(&mut self.image, image.clone());
         if image.topics.has_layout_of(&before.topics) {
             return Decision::default();

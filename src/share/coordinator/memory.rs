@@ -77,16 +77,17 @@ impl Memory {
             if shard.ground.image.topics.by_id(topic_id).is_none() {
                 create(&mut shard, topic_id, PARTITIONS);
             }
-            let mut of_topic = Vec::new();
-            for one in partitions {
-                let partition = R::partition(&one);
-                let of = SharePartition { topic_id, partition, group_id: group_id.clone() };
-                let operation = R::operation(one);
-                let replies = shard.ask(ShareRequest { partition: of, operation });
+            let mut topic_results = Vec::new();
+            for data in partitions {
+                let partition = R::partition(&data);
+                let key = SharePartition { topic_id, partition, group_id: group_id.clone() };
+                let operation = R::operation(data);
+                let replies = shard.ask(ShareRequest { partition: key, operation });
                 let reply = replies.into_iter().next().expect("each request is answered at once").1;
-                of_topic.push(R::result(reply).unwrap_or_else(|why| R::refused(partition, why)));
+                topic_results
+                    .push(R::result(reply).unwrap_or_else(|why| R::refused(partition, why)));
             }
-            results.push((topic_id, of_topic));
+            results.push((topic_id, topic_results));
         }
         R::response(results)
     }

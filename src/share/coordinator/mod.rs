@@ -11,7 +11,8 @@
 //! # In which order to read
 //!
 //! 1. [`state`]: the state of one share partition. [`batches`]: the records in flight, as ranges.
-//! 2. [`request`], then [`machine`]. `operations`: the five operations. `upkeep`: how the state topic stays small.
+//! 2. [`request`], then [`machine`]. `operations`: the five operations. `upkeep`: keeps the state
+//!    topic small.
 //! 3. [`service`]: requests to the shards of this node. [`by_partition`]: the shape that all requests have.
 //! 4. [`persister`], and `network` behind it: requests to all coordinators.
 //!

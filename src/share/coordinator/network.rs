@@ -17,7 +17,6 @@ use super::state::SharePartition;
 use vltava_metadata::Image;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::backoff::Backoff;
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;
 use vltava_protocol::types::{NodeId, PartitionId, SHARE_TOPIC, TopicId};
@@ -31,7 +30,7 @@ use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_runtime::together::together;
 
 /// After this time a request is not sent again. A new coordinator is usually elected before.
-const TRIES_MAX: Duration = Duration::from_secs(15);
+const RETRY_PERIOD: Duration = Duration::from_secs(15);
 /// The backoff between two tries.
 const BACKOFF: Backoff = Backoff::new(50, 2_000);
 
@@ -46,7 +45,7 @@ type Results<R> = Vec<(Key, <R as ByPartition>::Result)>;
 pub struct Network {
     node_id: NodeId,
     image: Arc<ArcSwap<Image>>,
-    here: ShareCoordinator,
+    local: ShareCoordinator,
     create_topic: CreateTopic,
     initializing: Arc<BrokerBatches<Part<InitializeShareGroupStateRequest>>>,
     reading: Arc<BrokerBatches<Part<ReadShareGroupStateRequest>>>,
@@ -54,7 +53,7 @@ pub struct Network {
     /// long for each other.
     writing: [Arc<BrokerBatches<Part<WriteShareGroupStateRequest>>>; 4],
     deleting: Arc<BrokerBatches<Part<DeleteShareGroupStateRequest>>>,
-    summing_up: Arc<BrokerBatches<Part<ReadShareGroupStateSummaryRequest>>>,
+    summarizing: Arc<BrokerBatches<Part<ReadShareGroupStateSummaryRequest>>>,
 }
 
 /// Selects the queue in which requests of one kind wait for other brokers.
@@ -77,7 +76,7 @@ lanes! {
     initializing: InitializeShareGroupStateRequest;
     reading: ReadShareGroupStateRequest;
     deleting: DeleteShareGroupStateRequest;
-    summing_up: ReadShareGroupStateSummaryRequest;
+    summarizing: ReadShareGroupStateSummaryRequest;
 }
 
 impl Lanes<WriteShareGroupStateRequest> for Network {
@@ -104,15 +103,16 @@ impl<R: ByPartition> BatchItem for Part<R> {
 
     fn request(items: &[&Self]) -> R {
         let group_id = items.first().map_or(String::new(), |item| item.group_id.to_string());
-        let all = items.iter().flat_map(|item| &item.partitions);
-        request(group_id, all.map(|(key, one)| (*key, one.clone())))
+        let partitions = items.iter().flat_map(|item| &item.partitions);
+        request(group_id, partitions.map(|(key, data)| (*key, data.clone())))
     }
 
     fn result(&self, response: &R::Response) -> Results<R> {
-        let keyed =
-            R::results(response).map(|(topic_id, one)| ((topic_id, R::outcome(one).0), one));
-        let own = keyed.filter(|(key, _)| self.partitions.contains_key(key));
-        own.map(|(key, one)| (key, one.clone())).collect()
+        R::results(response)
+            .map(|(topic_id, result)| ((topic_id, R::outcome(result).0), result))
+            .filter(|(key, _)| self.partitions.contains_key(key))
+            .map(|(key, result)| (key, result.clone()))
+            .collect()
     }
 }
 
@@ -121,8 +121,8 @@ fn request<R: ByPartition>(
     partitions: impl Iterator<Item = (Key, R::Partition)>,
 ) -> R {
     let mut topics: BTreeMap<TopicId, Vec<R::Partition>> = BTreeMap::new();
-    for ((topic_id, _), one) in partitions {
-        topics.entry(topic_id).or_default().push(one);
+    for ((topic_id, _), data) in partitions {
+        topics.entry(topic_id).or_default().push(data);
     }
     R::from_parts(group_id, topics.into_iter().collect())
 }
@@ -132,44 +132,47 @@ impl Network {
     pub fn new(
         node_id: NodeId,
         image: Arc<ArcSwap<Image>>,
-        here: ShareCoordinator,
+        local: ShareCoordinator,
         create_topic: CreateTopic,
         peers: impl Fn() -> Peers,
     ) -> Self {
         Self {
             node_id,
             image,
-            here,
+            local,
             create_topic,
             initializing: BrokerBatches::new(peers()),
             reading: BrokerBatches::new(peers()),
             writing: std::array::from_fn(|_| BrokerBatches::new(peers())),
             deleting: BrokerBatches::new(peers()),
-            summing_up: BrokerBatches::new(peers()),
+            summarizing: BrokerBatches::new(peers()),
         }
     }
 
-    /// Sends the request to each partition's coordinator, and retries where that may help.
+    /// Sends the request to each partition's coordinator, and retries the partitions with a
+    /// retriable error for up to [`RETRY_PERIOD`]. The response has all partitions, in the
+    /// request's order.
     pub(super) async fn ask<R: ByPartition>(&self, request: R) -> R::Response
     where
         Self: Lanes<R>,
     {
         let (group_id, topics) = request.into_parts();
         let group_id: Arc<str> = group_id.into();
-        let numbers = |partitions: &[R::Partition]| partitions.iter().map(R::partition).collect();
-        let order: Vec<(TopicId, Vec<PartitionId>)> =
-            topics.iter().map(|(id, partitions)| (*id, numbers(partitions))).collect();
-        let keyed = |(id, partitions): (TopicId, Vec<R::Partition>)| {
-            partitions.into_iter().map(move |one| ((id, R::partition(&one)), one))
-        };
-        let mut open: BTreeMap<Key, R::Partition> =
-            topics.into_iter().flat_map(keyed).collect_map();
+        let order: Vec<(TopicId, Vec<PartitionId>)> = topics
+            .iter()
+            .map(|(id, partitions)| (*id, partitions.iter().map(R::partition).collect()))
+            .collect();
+        let mut open: BTreeMap<Key, R::Partition> = BTreeMap::new();
+        for (id, partitions) in topics {
+            open.extend(partitions.into_iter().map(|data| ((id, R::partition(&data)), data)));
+        }
+
         let mut results: BTreeMap<Key, R::Result> = BTreeMap::new();
-        let deadline = Instant::now() + TRIES_MAX;
+        let deadline = Instant::now() + RETRY_PERIOD;
         let mut backoff = BACKOFF;
         loop {
             for (key, result) in self.try_once::<R>(&group_id, &open).await {
-                if !self.may_pass(key, R::outcome(&result).1) {
+                if !self.is_retriable(key, R::outcome(&result).1) {
                     open.remove(&key);
                 }
                 results.insert(key, result);
@@ -179,18 +182,23 @@ impl Network {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
-        let result = |key: Key| {
-            let missing = || R::refused(key.1, ErrorCode::CoordinatorNotAvailable.into());
-            results.get(&key).cloned().unwrap_or_else(missing)
-        };
-        let topic = |(id, numbers): (TopicId, Vec<PartitionId>)| {
-            (id, numbers.into_iter().map(|number| result((id, number))).collect())
-        };
-        R::response(order.into_iter().map(topic).collect())
+
+        // A partition has no result if its coordinator was never known.
+        let mut topics = Vec::with_capacity(order.len());
+        for (id, partitions) in order {
+            let topic_results =
+                partitions.into_iter().map(|partition| match results.get(&(id, partition)) {
+                    Some(result) => result.clone(),
+                    None => R::refused(partition, ErrorCode::CoordinatorNotAvailable.into()),
+                });
+            topics.push((id, topic_results.collect()));
+        }
+        R::response(topics)
     }
 
-    /// Whether an error may be gone at the next try. The coordinator may not know a new topic yet.
-    fn may_pass(&self, (topic_id, partition): Key, code: i16) -> bool {
+    /// Whether an error may be gone at the next try. An unknown partition counts if this broker
+    /// knows it, because the coordinator may not have seen a new topic yet.
+    fn is_retriable(&self, (topic_id, partition): Key, code: i16) -> bool {
         match ErrorCode::from_code(code) {
             Some(
                 ErrorCode::CoordinatorNotAvailable
@@ -207,7 +215,8 @@ impl Network {
         }
     }
 
-    /// Asks each coordinator once. Partitions may be missing in the result.
+    /// Asks the coordinators of the `open` partitions once. Partitions without a coordinator are
+    /// missing in the result.
     async fn try_once<R: ByPartition>(
         &self,
         group_id: &Arc<str>,
@@ -219,38 +228,45 @@ impl Network {
         if self.image.load().topics.by_name(SHARE_TOPIC).is_none() {
             (self.create_topic)().await;
         }
+
         let image = self.image.load_full();
         let mut by_node: BTreeMap<NodeId, Part<R>> = BTreeMap::new();
-        for (key, one) in open {
+        for (key, data) in open {
             let Some(node) = coordinator(&image, group_id, *key) else { continue };
-            let none = || Part { group_id: group_id.clone(), partitions: BTreeMap::new() };
-            by_node.entry(node).or_insert_with(none).partitions.insert(*key, one.clone());
+            let part = by_node.entry(node).or_insert_with(|| Part {
+                group_id: group_id.clone(),
+                partitions: BTreeMap::new(),
+            });
+            part.partitions.insert(*key, data.clone());
         }
+
         let asked = by_node.into_iter().map(|(node, part)| self.ask_node(node, part));
         together(asked).await.into_iter().flatten().collect()
     }
 
+    /// Asks one coordinator: directly if it is on this node, and otherwise in a merged request.
     async fn ask_node<R: ByPartition>(&self, node: NodeId, part: Part<R>) -> Results<R>
     where
         Self: Lanes<R>,
     {
         if node == self.node_id {
-            let response = self.here.serve(Part::request(&[&part])).await;
+            let response = self.local.serve(Part::request(&[&part])).await;
             return part.result(&response);
         }
+
         let keys: Vec<Key> = part.partitions.keys().copied().collect();
         let lane = self.lane(&part.group_id);
-        let refused = |code: ErrorCode| {
+        lane.ask(node, part).await.unwrap_or_else(|code: ErrorCode| {
             keys.into_iter().map(|key| (key, R::refused(key.1, code.into()))).collect()
-        };
-        lane.ask(node, part).await.unwrap_or_else(refused)
+        })
     }
 }
 
-/// The broker with the state of a partition, if there is one at present.
-fn coordinator(image: &Image, group_id: &Arc<str>, (topic_id, partition): Key) -> Option<NodeId> {
+/// The broker that coordinates a share partition, if there is one at present.
+fn coordinator(image: &Image, group_id: &Arc<str>, key: Key) -> Option<NodeId> {
+    let (topic_id, partition) = key;
     let topic = image.topics.by_name(SHARE_TOPIC)?;
-    let of = SharePartition { topic_id, partition, group_id: group_id.clone() };
-    let shard = partition_for(&of.to_string(), topic.partitions.len());
+    let share_partition = SharePartition { topic_id, partition, group_id: group_id.clone() };
+    let shard = partition_for(&share_partition.to_string(), topic.partitions.len());
     topic.partition(shard).and_then(PartitionRegistration::leader)
 }

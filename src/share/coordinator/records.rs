@@ -32,8 +32,11 @@ pub(super) enum Entry {
     Unknown,
 }
 
-/// The record of a partition's whole state.
-pub(super) fn snapshot(of: &SharePartition, state: &Snapshot) -> Result<StoredRecord, EncodeError> {
+/// The snapshot record, which has a share partition's complete state.
+pub(super) fn snapshot(
+    share_partition: &SharePartition,
+    state: &Snapshot,
+) -> Result<StoredRecord, EncodeError> {
     let value = ShareSnapshotValue {
         snapshot_epoch: state.snapshot_epoch,
         state_epoch: state.state_epoch,
@@ -46,20 +49,23 @@ pub(super) fn snapshot(of: &SharePartition, state: &Snapshot) -> Result<StoredRe
         ..Default::default()
     };
     let value = ShareValue::ShareSnapshot(value).encode(0)?;
-    Ok(StoredRecord { key: snapshot_key(of)?, value: Some(value) })
+    Ok(StoredRecord { key: snapshot_key(share_partition)?, value: Some(value) })
 }
 
 /// The record that deletes a partition's state.
-pub(super) fn tombstone(of: &SharePartition) -> Result<StoredRecord, EncodeError> {
-    Ok(StoredRecord { key: snapshot_key(of)?, value: None })
+pub(super) fn tombstone(share_partition: &SharePartition) -> Result<StoredRecord, EncodeError> {
+    Ok(StoredRecord { key: snapshot_key(share_partition)?, value: None })
 }
 
 /// The record of a change.
-pub(super) fn update(of: &SharePartition, update: &Update) -> Result<StoredRecord, EncodeError> {
+pub(super) fn update(
+    share_partition: &SharePartition,
+    update: &Update,
+) -> Result<StoredRecord, EncodeError> {
     let key = ShareUpdateKey {
-        group_id: of.group_id.to_string(),
-        topic_id: of.topic_id,
-        partition: of.partition,
+        group_id: share_partition.group_id.to_string(),
+        topic_id: share_partition.topic_id,
+        partition: share_partition.partition,
         ..Default::default()
     };
     let value = ShareUpdateValue {
@@ -74,11 +80,11 @@ pub(super) fn update(of: &SharePartition, update: &Update) -> Result<StoredRecor
     Ok(StoredRecord { key: ShareKey::ShareUpdate(key).encode()?, value: Some(value) })
 }
 
-fn snapshot_key(of: &SharePartition) -> Result<bytes::Bytes, EncodeError> {
+fn snapshot_key(share_partition: &SharePartition) -> Result<bytes::Bytes, EncodeError> {
     let key = ShareSnapshotKey {
-        group_id: of.group_id.to_string(),
-        topic_id: of.topic_id,
-        partition: of.partition,
+        group_id: share_partition.group_id.to_string(),
+        topic_id: share_partition.topic_id,
+        partition: share_partition.partition,
         ..Default::default()
     };
     ShareKey::ShareSnapshot(key).encode()
@@ -95,47 +101,56 @@ fn stored(batch: &Batch) -> StateBatch {
 }
 
 fn batches(stored: &[StateBatch]) -> Vec<Batch> {
-    let batch = |one: &StateBatch| Batch {
-        first: one.first_offset,
-        last: one.last_offset,
-        state: one.delivery_state,
-        count: one.delivery_count,
-    };
-    stored.iter().map(batch).collect()
+    stored
+        .iter()
+        .map(|batch| Batch {
+            first: batch.first_offset,
+            last: batch.last_offset,
+            state: batch.delivery_state,
+            count: batch.delivery_count,
+        })
+        .collect()
 }
 
-/// Reads a record.
+/// Decodes a record. Unknown key types, and tombstones of updates, are [`Entry::Unknown`].
 pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     let kind = record.key.first_chunk().map(|kind| i16::from_be_bytes(*kind));
     if !matches!(kind, Some(SNAPSHOT | UPDATE)) {
         return Ok(Entry::Unknown);
     }
+
     let value = record.value.clone();
     match ShareKey::decode(record.key.clone())? {
         ShareKey::ShareSnapshot(key) => {
             let topic_id = key.topic_id;
             let partition = key.partition;
-            let of = SharePartition { topic_id, partition, group_id: key.group_id.into() };
-            let Some(value) = value else { return Ok(Entry::Snapshot(of, None)) };
+            let share_partition =
+                SharePartition { topic_id, partition, group_id: key.group_id.into() };
+            let Some(value) = value else { return Ok(Entry::Snapshot(share_partition, None)) };
             match ShareValue::decode(SNAPSHOT, value)? {
-                ShareValue::ShareSnapshot(value) => Ok(Entry::Snapshot(of, Some(whole(&value)))),
+                ShareValue::ShareSnapshot(value) => {
+                    Ok(Entry::Snapshot(share_partition, Some(read_snapshot(&value))))
+                }
                 ShareValue::ShareUpdate(_) => Ok(Entry::Unknown),
             }
         }
         ShareKey::ShareUpdate(key) => {
             let topic_id = key.topic_id;
             let partition = key.partition;
-            let of = SharePartition { topic_id, partition, group_id: key.group_id.into() };
+            let share_partition =
+                SharePartition { topic_id, partition, group_id: key.group_id.into() };
             let value = value.map(|value| ShareValue::decode(UPDATE, value)).transpose()?;
             match value {
-                Some(ShareValue::ShareUpdate(value)) => Ok(Entry::Update(of, change(&value))),
+                Some(ShareValue::ShareUpdate(value)) => {
+                    Ok(Entry::Update(share_partition, read_update(&value)))
+                }
                 _ => Ok(Entry::Unknown),
             }
         }
     }
 }
 
-fn whole(value: &ShareSnapshotValue) -> Snapshot {
+fn read_snapshot(value: &ShareSnapshotValue) -> Snapshot {
     Snapshot {
         snapshot_epoch: value.snapshot_epoch,
         state_epoch: value.state_epoch,
@@ -148,7 +163,7 @@ fn whole(value: &ShareSnapshotValue) -> Snapshot {
     }
 }
 
-fn change(value: &ShareUpdateValue) -> Update {
+fn read_update(value: &ShareUpdateValue) -> Update {
     Update {
         snapshot_epoch: value.snapshot_epoch,
         leader_epoch: value.leader_epoch,

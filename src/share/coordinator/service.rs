@@ -34,30 +34,38 @@ pub struct ShareCoordinator {
 type Sent = Result<oneshot::Receiver<ShareReply>, ErrorCode>;
 
 impl ShareCoordinator {
-    /// Serves a request. As in Kafka, one without a group gets no results.
+    /// Passes each partition of a request to its shard, and collects the results until the write
+    /// timeout. As in Kafka, a request without a group id gets no results.
     pub async fn serve<R: ByPartition>(&self, request: R) -> R::Response {
         let (group_id, topics) = request.into_parts();
         if group_id.is_empty() {
             return R::response(Vec::new());
         }
+
         let group_id = Arc::from(group_id);
         let began = self.clock.monotonic();
         let deadline = Instant::now() + (self.settings)().write_timeout;
-        // Sends the requests of all partitions to their shards before awaiting the first reply.
-        let send = |(topic_id, partitions): (TopicId, Vec<R::Partition>)| {
-            let one = |one| (R::partition(&one), self.send::<R>(&group_id, topic_id, one));
-            (topic_id, partitions.into_iter().map(one).collect::<Vec<_>>())
-        };
-        let sent: Vec<_> = topics.into_iter().map(send).collect();
+
+        // Send the requests of all partitions to their shards before awaiting the first reply.
+        let mut sent = Vec::with_capacity(topics.len());
+        for (topic_id, partitions) in topics {
+            let pending: Vec<_> = partitions
+                .into_iter()
+                .map(|data| (R::partition(&data), self.send::<R>(&group_id, topic_id, data)))
+                .collect();
+            sent.push((topic_id, pending));
+        }
+
         let mut results = Vec::with_capacity(sent.len());
         for (topic_id, partitions) in sent {
-            let mut of_topic = Vec::with_capacity(partitions.len());
+            let mut topic_results = Vec::with_capacity(partitions.len());
             for (partition, sent) in partitions {
-                let result = finish(sent, deadline).await.and_then(R::result);
-                of_topic.push(result.unwrap_or_else(|why| R::refused(partition, why)));
+                let result = await_reply(sent, deadline).await.and_then(R::result);
+                topic_results.push(result.unwrap_or_else(|why| R::refused(partition, why)));
             }
-            results.push((topic_id, of_topic));
+            results.push((topic_id, topic_results));
         }
+
         if R::KEY == ApiKey::WriteShareGroupState {
             let ended = self.clock.monotonic();
             self.metrics.wrote(ended, ended - began);
@@ -69,17 +77,17 @@ impl ShareCoordinator {
         &self,
         group_id: &Arc<str>,
         topic_id: TopicId,
-        one: R::Partition,
+        data: R::Partition,
     ) -> Sent {
-        let partition = R::partition(&one);
+        let partition = R::partition(&data);
         let partition = SharePartition { topic_id, partition, group_id: group_id.clone() };
         let shard: Option<PartitionId> = self.shards.partition_for(&partition.to_string());
-        let request = ShareRequest { partition, operation: R::operation(one) };
+        let request = ShareRequest { partition, operation: R::operation(data) };
         self.shards.send(shard.ok_or(ErrorCode::NotCoordinator)?, request)
     }
 }
 
-async fn finish(sent: Sent, deadline: Instant) -> Result<ShareReply, Refusal> {
+async fn await_reply(sent: Sent, deadline: Instant) -> Result<ShareReply, Refusal> {
     match timeout_at(deadline, sent?).await {
         Ok(reply) => reply.map_err(|_| ErrorCode::NotCoordinator.into()),
         // The write may still be committed. The partition's leader retries it, which does no harm.

@@ -11,8 +11,8 @@ pub struct ShareStateSettings {
     /// `share.coordinator.snapshot.update.records.per.snapshot`: the updates of a partition after which its next change
     /// is a snapshot.
     pub updates_max: i32,
-    /// `share.coordinator.cold.partition.snapshot.interval.ms`: the age after which a snapshot is written again, so
-    /// that the records before it can go.
+    /// `share.coordinator.cold.partition.snapshot.interval.ms`: the age after which a snapshot is
+    /// written again, so that the records before it can be deleted.
     pub cold_interval_ms: Millis,
     /// `share.coordinator.state.topic.prune.interval.ms`: the interval between deletions of redundant records.
     pub prune_interval_ms: Millis,

@@ -33,12 +33,17 @@ impl FromStr for SharePartition {
     type Err = NoSharePartition;
 
     fn from_str(key: &str) -> Result<Self, NoSharePartition> {
+        // Split from the right, because the group id may contain colons.
         let mut parts = key.rsplitn(3, ':');
-        let partition = parts.next().and_then(|partition| partition.parse().ok());
-        let topic_id = parts.next().and_then(|topic_id| topic_id.parse().ok());
-        let group_id = parts.next().filter(|group| !group.is_empty()).map(Arc::from);
-        let all = partition.zip(topic_id).zip(group_id).ok_or(NoSharePartition)?;
-        let ((partition, topic_id), group_id) = all;
+        let partition =
+            parts.next().and_then(|partition| partition.parse().ok()).ok_or(NoSharePartition)?;
+        let topic_id =
+            parts.next().and_then(|topic_id| topic_id.parse().ok()).ok_or(NoSharePartition)?;
+        let group_id = parts
+            .next()
+            .filter(|group| !group.is_empty())
+            .map(Arc::from)
+            .ok_or(NoSharePartition)?;
         Ok(Self { topic_id, partition, group_id })
     }
 }
@@ -82,7 +87,7 @@ pub struct Update {
 /// A share partition as its coordinator knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareState {
-    /// The latest snapshot with the updates since.
+    /// The current state: the latest snapshot, with the later updates applied.
     pub now: Snapshot,
     /// The highest leader epoch that was ever written. Initializing the partition again does not lower it.
     pub leader_epoch_max: LeaderEpoch,
@@ -95,39 +100,40 @@ pub struct ShareState {
 }
 
 impl ShareState {
-    /// The state after the first record about a partition.
-    pub(crate) fn new(now: Snapshot, at: Offset) -> Self {
+    /// The state after the first snapshot of a share partition, at `offset` of the shard's log.
+    pub(crate) fn new(snapshot: Snapshot, offset: Offset) -> Self {
         Self {
-            leader_epoch_max: now.leader_epoch,
-            state_epoch_max: now.state_epoch,
+            leader_epoch_max: snapshot.leader_epoch,
+            state_epoch_max: snapshot.state_epoch,
             updates: 0,
-            snapshot_at: at,
-            now,
+            snapshot_at: offset,
+            now: snapshot,
         }
     }
 
     /// Applies a later snapshot. `updates_max` is the number of updates after which a snapshot is due.
-    pub(crate) fn replace(&mut self, now: Snapshot, at: Offset, updates_max: i32) {
-        self.leader_epoch_max = self.leader_epoch_max.max(now.leader_epoch);
-        self.state_epoch_max = self.state_epoch_max.max(now.state_epoch);
+    pub(crate) fn replace(&mut self, snapshot: Snapshot, offset: Offset, updates_max: i32) {
+        self.leader_epoch_max = self.leader_epoch_max.max(snapshot.leader_epoch);
+        self.state_epoch_max = self.state_epoch_max.max(snapshot.state_epoch);
         if self.updates >= updates_max {
             self.updates = 0;
         }
-        self.snapshot_at = at;
-        self.now = now;
+        self.snapshot_at = offset;
+        self.now = snapshot;
     }
 
     /// Applies an update.
     pub(crate) fn update(&mut self, update: &Update) {
-        let now = &mut self.now;
+        let current = &mut self.now;
         if update.start_offset != Offset::from(NONE) {
-            now.start_offset = update.start_offset;
+            current.start_offset = update.start_offset;
         }
         if update.leader_epoch != NONE {
-            now.leader_epoch = update.leader_epoch;
+            current.leader_epoch = update.leader_epoch;
         }
-        now.complete_count = update.complete_count;
-        now.batches = combine(&now.batches, &update.batches, now.start_offset);
+        current.complete_count = update.complete_count;
+        current.batches = combine(&current.batches, &update.batches, current.start_offset);
+
         self.leader_epoch_max = self.leader_epoch_max.max(update.leader_epoch);
         self.updates = self.updates.saturating_add(1);
     }

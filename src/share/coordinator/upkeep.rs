@@ -7,7 +7,7 @@ use tracing::info;
 
 use super::machine::{ShareMachine, Timer};
 use super::records;
-use super::state::{ShareState, Snapshot};
+use super::state::Snapshot;
 use vltava_coordinator::Decision;
 use vltava_protocol::types::{Millis, Offset};
 
@@ -15,7 +15,7 @@ impl ShareMachine {
     /// The first offset of this shard's log that is still needed.
     fn first_needed(&self) -> Offset {
         let oldest = self.states.values().map(|state| state.snapshot_at).min();
-        oldest.unwrap_or(self.last_whole)
+        oldest.unwrap_or(self.last_snapshot_offset)
     }
 
     /// Requests the deletion of the redundant records.
@@ -31,25 +31,31 @@ impl ShareMachine {
         }
     }
 
-    /// Writes old snapshots again, unless all partitions are unused.
+    /// Writes old snapshots again, so that the log can be pruned, and sets the timer for the next
+    /// round. Nothing is written if every snapshot is such a renewal already, as then no partition
+    /// is in use.
     pub(super) fn write_cold_snapshots(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let is_cold = |state: &ShareState| state.now.created_ms != state.now.written_ms;
-        if !self.states.values().all(is_cold) {
-            let before = now - self.settings.cold_interval_ms;
-            for (of, state) in self.states.iter().filter(|(_, one)| one.now.written_ms <= before) {
+        let are_all_renewed =
+            self.states.values().all(|state| state.now.created_ms != state.now.written_ms);
+        if !are_all_renewed {
+            let written_before = now - self.settings.cold_interval_ms;
+            for (key, state) in
+                self.states.iter().filter(|(_, state)| state.now.written_ms <= written_before)
+            {
                 let renewed = Snapshot {
                     snapshot_epoch: state.now.snapshot_epoch.saturating_add(1),
                     written_ms: now,
                     ..state.now.clone()
                 };
                 // A snapshot that cannot be written must not hold up the others.
-                let _ = self.put(records::snapshot(of, &renewed), &mut out);
+                let _ = self.put(records::snapshot(key, &renewed), &mut out);
                 if self.is_full(&out) {
                     break;
                 }
             }
         }
+
         let next = if self.is_full(&out) { now } else { now + self.settings.cold_interval_ms };
         out.timers.push((Timer::Cold, Some(next)));
         out
@@ -58,14 +64,15 @@ impl ShareMachine {
     /// Deletes the states of partitions whose topic is gone.
     pub(super) fn end_deleted_topics(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let gone = self.states.keys().filter(|of| self.image.topics.by_id(of.topic_id).is_none());
-        for of in gone {
-            let _ = self.put(records::tombstone(of), &mut out);
+        let gone = self.states.keys().filter(|key| self.image.topics.by_id(key.topic_id).is_none());
+        for key in gone {
+            let _ = self.put(records::tombstone(key), &mut out);
             if self.is_full(&out) {
                 out.timers.push((Timer::DeletedTopics, Some(now)));
                 break;
             }
         }
+
         if !out.records.is_empty() {
             info!(
                 count = out.records.len(),

@@ -20,7 +20,7 @@ enum AckType {
 }
 
 impl AckType {
-    const fn of(code: i8) -> Result<Self, ErrorCode> {
+    const fn from_code(code: i8) -> Result<Self, ErrorCode> {
         match code {
             0 => Ok(Self::Gap),
             1 => Ok(Self::Accept),
@@ -37,8 +37,9 @@ impl Machine {
     /// [`Machine::stored`]. Renewed locks need no storing.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` for unknown types and for records behind the last one in flight; `INVALID_RECORD_STATE` for
-    /// records that the member does not hold, and for renewals that the group does not allow.
+    /// `INVALID_REQUEST` for unknown types and for records after the last one in flight;
+    /// `INVALID_RECORD_STATE` for records that the member does not hold, and for renewals that the
+    /// group does not allow.
     pub(super) fn acknowledge(
         &mut self,
         member: &str,
@@ -57,6 +58,8 @@ impl Machine {
         Ok(changes)
     }
 
+    /// Validates and applies one range of acknowledgements, and adds the changes to store to
+    /// `changes`. The range has one type for all its records, or one for each.
     fn acknowledge_batch(
         &mut self,
         member: &str,
@@ -65,17 +68,18 @@ impl Machine {
         settings: &DeliverySettings,
         changes: &mut Vec<StateBatch>,
     ) -> Result<(), ErrorCode> {
-        let words: Vec<AckType> =
-            batch.types.iter().map(|code| AckType::of(*code)).collect::<Result<_, _>>()?;
+        let types: Vec<AckType> =
+            batch.types.iter().map(|code| AckType::from_code(*code)).collect::<Result<_, _>>()?;
         let records = Span::new(batch.first, batch.last);
-        let len = batch
+        let last_index = batch
             .last
             .checked_sub(batch.first)
-            .and_then(|len| usize::try_from(len).ok())
+            .and_then(|difference| usize::try_from(difference).ok())
             .ok_or(ErrorCode::InvalidRequest)?;
-        if words.is_empty() || (words.len() > 1 && words.len() - 1 != len) {
+        if types.is_empty() || (types.len() > 1 && types.len() - 1 != last_index) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         if records.last < self.start {
             return Ok(());
         }
@@ -85,36 +89,39 @@ impl Machine {
         if records.last >= self.next {
             return Err(ErrorCode::InvalidRequest);
         }
+
         // Skips records before the share partition's start offset: they are done already.
-        let held = records.and(Span::new(self.start, records.last));
-        for (part, run) in self.copies(held) {
-            for (part, word) in alike(part, &words, records.first) {
-                self.apply(member, (part, &run), word, now, settings, changes)?;
+        let held = records.intersect(Span::new(self.start, records.last));
+        for (part, run) in self.cloned_runs(held) {
+            for (part, ack_type) in split_by_type(part, &types, records.first) {
+                changes.extend(self.apply(member, part, &run, ack_type, now, settings)?);
             }
         }
         Ok(())
     }
 
     /// Clones the record ranges with their delivery states, clipped to `records`.
-    fn copies(&self, records: Span) -> Vec<(Span, Run)> {
+    fn cloned_runs(&self, records: Span) -> Vec<(Span, Run)> {
         self.runs.overlapping(records).map(|(part, run)| (part, run.clone())).collect()
     }
 
-    /// Applies one acknowledgement type to consecutive records that have the same delivery state.
+    /// Applies one acknowledgement type to consecutive `records` of one `run`, which the member
+    /// must hold. Returns the change to store, or `None` for a renewed lock.
     fn apply(
         &mut self,
         member: &str,
-        (records, run): (Span, &Run),
-        word: AckType,
+        records: Span,
+        run: &Run,
+        ack_type: AckType,
         now: Millis,
         settings: &DeliverySettings,
-        changes: &mut Vec<StateBatch>,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<Option<StateBatch>, ErrorCode> {
         let State::Acquired(lock) = &run.state else { return Err(ErrorCode::InvalidRecordState) };
-        if *lock.member != *member || (word == AckType::Renew && !settings.may_renew) {
+        if *lock.member != *member || (ack_type == AckType::Renew && !settings.may_renew) {
             return Err(ErrorCode::InvalidRecordState);
         }
-        let outcome = match word {
+
+        let outcome = match ack_type {
             AckType::Accept => Outcome::Acknowledged,
             AckType::Release => released(run, settings),
             AckType::Reject if settings.has_dead_letters => Outcome::Archiving(Cause::Rejected),
@@ -122,39 +129,30 @@ impl Machine {
             AckType::Renew => {
                 let lock = Lock { until: settings.lock_end(now), ..lock.clone() };
                 self.runs.set(records, State::Acquired(lock), run.deliveries);
-                return Ok(());
+                return Ok(None);
             }
         };
-        self.settle(records, run, lock.clone(), outcome, changes);
-        Ok(())
-    }
 
-    fn settle(
-        &mut self,
-        records: Span,
-        run: &Run,
-        lock: Lock,
-        outcome: Outcome,
-        changes: &mut Vec<StateBatch>,
-    ) {
-        self.runs.set(records, State::Settling(lock, outcome), run.deliveries);
-        changes.push(change(records, outcome, run.deliveries));
+        // The records keep their lock until the outcome is stored, so that it can be rolled back.
+        self.runs.set(records, State::Settling(lock.clone(), outcome), run.deliveries);
+        Ok(Some(change(records, outcome, run.deliveries)))
     }
 }
 
 /// Splits `records` into parts with the same acknowledgement type. The first type is for the record at `from`; a single
 /// one is for all.
-fn alike(records: Span, words: &[AckType], from: Offset) -> Vec<(Span, AckType)> {
-    if let [word] = words {
-        return vec![(records, *word)];
+fn split_by_type(records: Span, types: &[AckType], from: Offset) -> Vec<(Span, AckType)> {
+    if let [ack_type] = types {
+        return vec![(records, *ack_type)];
     }
+
     let mut parts: Vec<(Span, AckType)> = Vec::new();
     // Both offsets are within the acknowledged range, so their difference is a valid index.
     let skipped = usize::try_from(records.first - from).unwrap_or(usize::MAX);
-    for (offset, word) in (records.first..=records.last).zip(words.iter().skip(skipped)) {
+    for (offset, ack_type) in (records.first..=records.last).zip(types.iter().skip(skipped)) {
         match parts.last_mut() {
-            Some((part, last)) if last == word => part.last = offset,
-            _ => parts.push((Span::new(offset, offset), *word)),
+            Some((part, last)) if last == ack_type => part.last = offset,
+            _ => parts.push((Span::new(offset, offset), *ack_type)),
         }
     }
     parts

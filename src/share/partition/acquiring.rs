@@ -22,12 +22,15 @@ pub(super) struct Acquisition<'a> {
     settings: &'a DeliverySettings,
     rule: &'a dyn Rule,
     lock: Lock,
+    /// The number of records that the member may get.
     wanted: i64,
     is_strict: bool,
+    /// The number of records acquired so far.
     taken: i64,
     portion: Portion,
     /// Whether nothing more may be acquired.
     is_over: bool,
+    /// The acquired records, with their delivery counts.
     ranges: Vec<(Span, i16)>,
 }
 
@@ -40,7 +43,9 @@ struct Portion {
 }
 
 impl Machine {
-    /// Acquires records of the batches that were read at `order.from`. Returns their ranges with the delivery counts.
+    /// Acquires records for a member out of the `fetched` batches, which were read at `order.from`:
+    /// first records that have become available again, then new ones. Returns their ranges with the
+    /// delivery counts.
     pub(super) fn acquire(
         &mut self,
         member: &str,
@@ -54,21 +59,25 @@ impl Machine {
         let Some((wanted, last)) = self.room(order, tail.last, settings) else { return Vec::new() };
         let first = head.base.max(self.start);
         self.skip_missing(order.from, head.base);
+
         let order = &AcquireOrder { records_max: usize::try_from(wanted).unwrap_or(0), ..*order };
         let mut acquisition = Acquisition::new(member, order, rule, now, settings);
-        let known = Span::new(first, last.min(self.next - 1));
-        self.take_available(known, &mut acquisition);
-        acquisition.enter(NOTHING, false);
+        let in_flight = Span::new(first, last.min(self.next - 1));
+        self.take_available(in_flight, &mut acquisition);
+
+        acquisition.enter_batch(NOTHING, false);
         if !acquisition.is_over && self.next <= last {
             let left = wanted - acquisition.taken;
             let new = self.add_new(fetched, Span::new(first, last), left, order);
             self.take_available(new, &mut acquisition);
         }
+
         self.advance();
         acquisition.answer()
     }
 
-    /// How many records may be acquired, and up to which offset. None if no record may be.
+    /// How many records may be acquired within the in-flight limit, and up to which offset. `last`
+    /// is the last fetched offset. `None` if no record may be acquired.
     fn room(
         &self,
         order: &AcquireOrder,
@@ -84,8 +93,8 @@ impl Machine {
             return Some((wanted.min(free), last));
         }
         // No new records may be acquired, only those that have become available again.
-        let known = self.next - order.from.max(self.start);
-        (known > 0).then(|| (wanted.min(known), last.min(self.next - 1)))
+        let in_flight = self.next - order.from.max(self.start);
+        (in_flight > 0).then(|| (wanted.min(in_flight), last.min(self.next - 1)))
     }
 
     /// Archives available records that the log does not have: it was read at `from`, and its first batch begins at
@@ -96,11 +105,13 @@ impl Machine {
             && records.first <= missing.last
         {
             let deliveries = run.deliveries;
-            self.runs.set(records.and(missing), State::Archived, deliveries);
+            self.runs.set(records.intersect(missing), State::Archived, deliveries);
         }
     }
 
-    /// Adds new records of `within`, to acquire `left` of them. Returns those that were added.
+    /// Adds records of `within` that were never delivered to the in-flight state, enough to acquire
+    /// `left` of them. Unless the limit is strict, the last batch is added whole. Returns the added
+    /// range.
     fn add_new(
         &mut self,
         fetched: &[FetchedBatch],
@@ -115,6 +126,7 @@ impl Machine {
             // The log has no records between the last tracked offset and the first fetched one.
             self.push(Span::new(self.next, within.first - 1), State::Archived, 0);
         }
+
         let first = self.next;
         let enough = first.saturating_add(left - 1).min(within.last);
         let last = if order.is_strict {
@@ -123,37 +135,42 @@ impl Machine {
             let holding = fetched.iter().find(|batch| batch.last >= enough);
             holding.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
         };
+
         // Split into ranges of about the member's batch size, at batch boundaries of the log.
         let batch_size = i64::try_from(order.batch_size).unwrap_or(i64::MAX);
         let mut begin = first;
-        for batch in fetched.iter().filter(|_| !order.is_strict) {
-            if batch.base > begin && batch.base <= last && batch.base - begin >= batch_size {
-                self.push(Span::new(begin, batch.base - 1), State::Available, 0);
-                begin = batch.base;
+        if !order.is_strict {
+            for batch in fetched {
+                if batch.base > begin && batch.base <= last && batch.base - begin >= batch_size {
+                    self.push(Span::new(begin, batch.base - 1), State::Available, 0);
+                    begin = batch.base;
+                }
             }
         }
         self.push(Span::new(begin, last), State::Available, 0);
         Span::new(first, last)
     }
 
-    /// Acquires available records of `within`, batch by batch.
+    /// Goes through the available records of `within` until the acquisition is over. Its rule
+    /// decides whether each is delivered, archived, delayed or left for later.
     pub(super) fn take_available(&mut self, within: Span, acquisition: &mut Acquisition<'_>) {
         let mut from = within.first;
         while !acquisition.is_over
             && let Some((records, run)) = self.runs.next_available(from)
             && records.first <= within.last
         {
-            let records = records.and(within);
+            let records = records.intersect(within);
             let run = run.clone();
             if run.batch != acquisition.portion.batch {
                 // The first batch is acquired in any case, so it is not searched for often-delivered records.
                 let is_often = acquisition.taken > 0
-                    && self.was_delivered_often(run.batch.and(within), acquisition.settings);
-                acquisition.enter(run.batch, is_often);
+                    && self.was_delivered_often(run.batch.intersect(within), acquisition.settings);
+                acquisition.enter_batch(run.batch, is_often);
                 if acquisition.is_over {
                     return;
                 }
             }
+
             let (last, verdict) = acquisition.rule.judge(records, run.deliveries);
             // Clamps the end offset: a range that does not cover the first record would make this loop endless.
             let records = Span::new(records.first, last.clamp(records.first, records.last));
@@ -178,20 +195,20 @@ impl Machine {
     /// Whether some of the available records were delivered so often that fewer are delivered at once.
     fn was_delivered_often(&self, records: Span, settings: &DeliverySettings) -> bool {
         let mut from = records.first;
-        while let Some((found, run)) = self.runs.next_available(from)
-            && found.first <= records.last
+        while let Some((available, run)) = self.runs.next_available(from)
+            && available.first <= records.last
         {
-            if run.deliveries >= often(settings) {
+            if run.deliveries >= throttle_threshold(settings) {
                 return true;
             }
-            from = found.last + 1;
+            from = available.last + 1;
         }
         false
     }
 }
 
 /// The number of deliveries from which on records come in smaller portions: half of the limit.
-fn often(settings: &DeliverySettings) -> i16 {
+fn throttle_threshold(settings: &DeliverySettings) -> i16 {
     const MIN: i16 = 2;
     MIN.max(settings.deliveries_max.saturating_add(1) / 2)
 }
@@ -217,20 +234,25 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Starts acquiring from the next batch.
-    fn enter(&mut self, batch: Span, was_delivered_often: bool) {
+    /// Moves on to the next batch. The acquisition ends here if the member has enough, or if
+    /// records that were delivered often would be mixed with those of another batch.
+    fn enter_batch(&mut self, batch: Span, was_delivered_often: bool) {
         let had_often = self.portion.max.is_some() && self.portion.taken > 0;
         self.portion = Portion { batch, taken: 0, max: None };
         self.is_over |=
             self.taken >= self.wanted || had_often || (was_delivered_often && self.taken > 0);
     }
 
-    /// Acquires available records of one same-state range, from its first record on. None if it acquires none.
+    /// Acquires the first of `records`, which belong to one `run`, as far as the limits allow.
+    /// Returns the acquired range, or `None` if no record may be acquired.
     fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
         let deliveries_max = self.settings.deliveries_max;
+
         let mut count = records.len();
-        if run.deliveries >= often(self.settings) {
-            let shift = u32::try_from(run.deliveries - often(self.settings) + 1).unwrap_or(0);
+        // The portion of a batch is halved with each delivery from the threshold on.
+        if run.deliveries >= throttle_threshold(self.settings) {
+            let shift =
+                u32::try_from(run.deliveries - throttle_threshold(self.settings) + 1).unwrap_or(0);
             let fewer = run.batch.len().checked_shr(shift).unwrap_or(0).max(1);
             let max = *self.portion.max.get_or_insert(fewer);
             count = count.min(max - self.portion.taken);
@@ -242,6 +264,7 @@ impl<'a> Acquisition<'a> {
         if self.is_strict {
             count = count.min(self.wanted - self.taken);
         }
+
         if count <= 0 {
             self.is_over = true;
             return None;
@@ -252,12 +275,12 @@ impl<'a> Acquisition<'a> {
             || (self.is_strict && self.taken >= self.wanted)
             || self.portion.max.is_some_and(|max| self.portion.taken >= max);
         let taken = Span::new(records.first, records.first + count - 1);
-        self.note(taken, run);
+        self.add_range(taken, run);
         Some(taken)
     }
 
     /// Adds the records to the acquired ranges, extending the last range if that is from the same batch.
-    fn note(&mut self, taken: Span, run: &Run) {
+    fn add_range(&mut self, taken: Span, run: &Run) {
         let deliveries = run.deliveries.saturating_add(1);
         match self.ranges.last_mut() {
             Some((range, count))
@@ -272,12 +295,14 @@ impl<'a> Acquisition<'a> {
     }
 
     pub(super) fn answer(self) -> Vec<AcquiredRecords> {
-        let range = |(range, delivery_count): (Span, i16)| AcquiredRecords {
-            first_offset: range.first,
-            last_offset: range.last,
-            delivery_count,
-            ..Default::default()
-        };
-        self.ranges.into_iter().map(range).collect()
+        self.ranges
+            .into_iter()
+            .map(|(range, delivery_count)| AcquiredRecords {
+                first_offset: range.first,
+                last_offset: range.last,
+                delivery_count,
+                ..Default::default()
+            })
+            .collect()
     }
 }

@@ -22,12 +22,19 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    /// Chooses up to `wanted` of the available records of `within`.
-    pub(super) fn of(runs: &Runs, facts: &Facts, within: Span, wanted: usize, now: Millis) -> Self {
+    /// Decides about the available records of `within`, by the rules in the module's documentation,
+    /// and chooses up to `wanted` of them for delivery.
+    pub(super) fn new(
+        runs: &Runs,
+        facts: &Facts,
+        within: Span,
+        wanted: usize,
+        now: Millis,
+    ) -> Self {
         let mut verdicts = Vec::new();
         let mut candidates = Vec::new();
         // The keys of the records before the current one that are not done.
-        let mut busy = HashSet::new();
+        let mut busy_keys = HashSet::new();
         let in_order = runs.iter().take_while(|(records, _)| records.first <= within.last);
         for (records, run) in in_order.filter(|(_, run)| !run.state.is_final()) {
             let is_available = run.state == State::Available;
@@ -40,17 +47,20 @@ impl Choice {
                     }
                     continue;
                 };
-                let is_first = fact.key.is_none_or(|key| busy.insert(key));
+                // Records that cannot be delivered here still block later ones with their key.
+                let is_first_of_key = fact.key.is_none_or(|key| busy_keys.insert(key));
                 if !is_available || offset < within.first {
                     continue;
                 }
                 if fact.due > now {
                     verdicts.push((offset, Verdict::Later(pause_end(fact.due))));
-                } else if is_first {
+                } else if is_first_of_key {
                     candidates.push((Reverse(fact.priority), offset));
                 }
             }
         }
+
+        // Deliver the oldest candidates of the highest priority.
         candidates.sort_unstable();
         let highest = candidates.first().map(|(priority, _)| *priority);
         let chosen = candidates
@@ -65,8 +75,8 @@ impl Choice {
 
 impl Rule for Choice {
     fn judge(&self, records: Span, _: i16) -> (Offset, Verdict) {
-        let at = self.verdicts.partition_point(|(offset, _)| *offset < records.first);
-        let rest = &self.verdicts[at..];
+        let index = self.verdicts.partition_point(|(offset, _)| *offset < records.first);
+        let rest = &self.verdicts[index..];
         match rest.first() {
             Some(&(first, verdict)) if first == records.first => {
                 let same = (first..)
@@ -131,7 +141,7 @@ mod tests {
     }
 
     fn choose(held: Option<Offset>, wanted: usize, change: impl Fn(&mut Fact)) -> String {
-        verdicts(&Choice::of(&runs(held), &facts(change), Span::new(0, 9), wanted, 50))
+        verdicts(&Choice::new(&runs(held), &facts(change), Span::new(0, 9), wanted, 50))
     }
 
     #[test]
@@ -166,7 +176,7 @@ mod tests {
     #[test]
     fn records_that_are_due_nearly_together_are_delayed_as_one_run() {
         let facts = facts(|fact| fact.due = 91 + fact.offset);
-        let choice = Choice::of(&runs(None), &facts, Span::new(0, 9), 9, 50);
+        let choice = Choice::new(&runs(None), &facts, Span::new(0, 9), 9, 50);
         assert_eq!(choice.judge(Span::new(3, 9), 0), (9, Verdict::Later(100)));
     }
 
@@ -195,7 +205,7 @@ mod tests {
 
     #[test]
     fn records_that_were_not_inspected_go_to_no_member() {
-        let choice = Choice::of(&runs(None), &Facts::default(), Span::new(0, 9), 9, 50);
+        let choice = Choice::new(&runs(None), &Facts::default(), Span::new(0, 9), 9, 50);
         assert_eq!(verdicts(&choice), "..........");
     }
 }

@@ -14,9 +14,12 @@ use vltava_protocol::wire::messages::read_share_group_state::PartitionResult;
 use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 use vltava_replicas::partition::replica::Replica;
 
-/// The offset at which the log was truncated before the leader of `leader_epoch` began, if `stored` covers records that
-/// the log lacks. A state that `is_older` than this leader cannot cover any of this leader's records.
-pub(super) fn cut_at(
+/// Detects that the `stored` state covers records that the log has lost. Returns the offset to
+/// rewind to, which is where the leader of `leader_epoch` began to write.
+///
+/// `is_older` says that the state is from before this leader. It then cannot rightly cover any of
+/// this leader's records.
+pub(super) fn find_truncation(
     view: &PartitionView,
     leader_epoch: LeaderEpoch,
     stored: &PartitionResult,
@@ -32,26 +35,32 @@ pub(super) fn cut_at(
     is_cut.then_some(began)
 }
 
-/// Forgets the records from `end` on, also in the share coordinator. Returns the rest of the state, and the changes
-/// that the share coordinator must be told again. Fails with `NOT_LEADER_OR_FOLLOWER` if another broker may lead.
-pub(super) async fn cut(
+/// Forgets the records from `end` on, also in the share coordinator, by initializing the state
+/// again. That drops all its ranges there, so the remaining ones are returned as changes to write
+/// again, together with the shortened state.
+///
+/// Fails with `NOT_LEADER_OR_FOLLOWER` if another broker may lead.
+pub(super) async fn rewind(
     node: &Dependencies,
     group: &str,
     replica: &Replica,
-    (mut stored, end): (PartitionResult, Offset),
+    mut stored: PartitionResult,
+    end: Offset,
 ) -> Result<(PartitionResult, Vec<StateBatch>), ErrorCode> {
     // A replaced leader's log also ends early, and the share coordinator accepts an initialization from any broker.
     if !replica.still_leads().await {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+
     tracing::warn!(%group, partition = %replica.name, end, "the log was truncated: rewinding a share group to the truncation point");
     stored.start_offset = stored.start_offset.min(end);
     stored.state_batches.retain(|batch| batch.first_offset < end);
     if let Some(last) = stored.state_batches.last_mut() {
         last.last_offset = last.last_offset.min(end - 1);
     }
+
     // A write cannot move the start offset back, but an initialization can.
-    let begun = initialize::PartitionData {
+    let partition = initialize::PartitionData {
         partition: replica.id.partition,
         state_epoch: stored.state_epoch,
         start_offset: stored.start_offset,
@@ -59,7 +68,7 @@ pub(super) async fn cut(
     };
     let topic = initialize::InitializeStateData {
         topic_id: replica.id.topic_id,
-        partitions: vec![begun],
+        partitions: vec![partition],
         ..Default::default()
     };
     let request = initialize::InitializeShareGroupStateRequest {
@@ -69,8 +78,11 @@ pub(super) async fn cut(
     };
     let response = node.persister.initialize(request).await;
     let result = response.results.first().and_then(|topic| topic.partitions.first());
-    result_for_members(result.map_or(ErrorCode::UnknownServerError.code(), |one| one.error_code))?;
-    let again = stored
+    result_for_members(
+        result.map_or(ErrorCode::UnknownServerError.code(), |result| result.error_code),
+    )?;
+
+    let to_write_again = stored
         .state_batches
         .iter()
         .map(|batch| StateBatch {
@@ -81,5 +93,5 @@ pub(super) async fn cut(
             ..Default::default()
         })
         .collect();
-    Ok((stored, again))
+    Ok((stored, to_write_again))
 }

@@ -12,13 +12,18 @@ use super::writes::Write;
 
 impl SharePartition {
     /// Queues dead letters, which a task writes soon.
-    pub(super) fn give_up(self: &Arc<Self>, state: &mut SharedState, mut letters: Vec<DeadLetter>) {
+    pub(super) fn queue_dead_letters(
+        self: &Arc<Self>,
+        state: &mut SharedState,
+        mut letters: Vec<DeadLetter>,
+    ) {
         state.letters.append(&mut letters);
         if !state.letters.is_empty() && !std::mem::replace(&mut state.has_writer_of_letters, true) {
             self.run(self.clone().write_letters());
         }
     }
 
+    /// The task that writes the queued dead letters, and archives their records even if that fails.
     async fn write_letters(self: Arc<Self>) {
         while let Some(letters) = self.next_letters() {
             if let Err(code) = self.node.write_letters(DeadLetters::new(&self, &letters)).await {
@@ -26,12 +31,13 @@ impl SharePartition {
                 let name = &self.replica.name;
                 tracing::error!(%group, partition = %name, %code, "cannot write to the dead-letter queue; the records are archived without dead letters");
             }
-            let (mut state, _, settings) = self.begin();
+
+            let (mut state, _, settings) = self.lock_state();
             let before = state.machine.next_fetch_offset(&settings);
             let archived =
                 letters.iter().flat_map(|letter| state.machine.archive(letter.records)).collect();
-            self.write(&mut state, Write::of_past(archived));
-            self.announce(before, &state, &settings);
+            self.write(&mut state, Write::without_reply(archived));
+            self.wake_if_available(before, &state, &settings);
         }
     }
 

@@ -45,17 +45,19 @@ pub struct GivenUp {
 
 impl DeadLetters {
     pub(super) fn new(partition: &SharePartition, letters: &[DeadLetter]) -> Self {
-        let given_up = |letter: &DeadLetter| GivenUp {
-            first: letter.records.first,
-            last: letter.records.last,
-            deliveries: letter.deliveries,
-            why: match letter.cause {
-                Cause::Rejected => "Offset rejected by client.",
-                Cause::DeliveredTooOften => "Offset delivery count exceeded the threshold.",
-            },
-        };
-        let mut given_up: Vec<_> = letters.iter().map(given_up).collect();
-        given_up.sort_by_key(|some| some.first);
+        let mut given_up: Vec<_> = letters
+            .iter()
+            .map(|letter| GivenUp {
+                first: letter.records.first,
+                last: letter.records.last,
+                deliveries: letter.deliveries,
+                why: match letter.cause {
+                    Cause::Rejected => "Offset rejected by client.",
+                    Cause::DeliveredTooOften => "Offset delivery count exceeded the threshold.",
+                },
+            })
+            .collect();
+        given_up.sort_by_key(|range| range.first);
         Self {
             group: partition.group.clone(),
             name: partition.replica.name.clone(),
@@ -66,8 +68,8 @@ impl DeadLetters {
 
     /// The first range of dead letters at or after `from`.
     pub(crate) fn next(&self, from: Offset) -> Option<GivenUp> {
-        let at = self.given_up.partition_point(|some| some.last < from);
-        self.given_up.get(at).map(|some| GivenUp { first: some.first.max(from), ..*some })
+        let index = self.given_up.partition_point(|range| range.last < from);
+        self.given_up.get(index).map(|range| GivenUp { first: range.first.max(from), ..*range })
     }
 }
 

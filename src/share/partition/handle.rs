@@ -133,16 +133,16 @@ impl SharePartition {
 
     /// The offset at which to read for the next acquisition. None while the in-flight limit is reached.
     pub fn next_fetch_offset(self: &Arc<Self>) -> Option<Offset> {
-        let (state, _, settings) = self.begin();
+        let (state, _, settings) = self.lock_state();
         let next = state.machine.next_fetch_offset(&settings);
         self.line.set_full(next.is_none());
-        next.filter(|_| !self.is_over())
+        if next.is_none() || self.is_over() { None } else { next }
     }
 
     /// Whether the group is done with all records below `end`, and has acquired no later ones. Then only new records,
     /// or another leader, can give it anything to do.
     pub fn is_done_up_to(self: &Arc<Self>, end: Offset) -> bool {
-        let (state, ..) = self.begin();
+        let (state, ..) = self.lock_state();
         state.machine.is_done_up_to(end) && !self.is_over()
     }
 
@@ -165,17 +165,18 @@ impl SharePartition {
         fetched: &[FetchedBatch],
         order: &AcquireOrder,
     ) -> Vec<AcquiredRecords> {
-        let (mut state, now, settings) = self.begin();
+        let (mut state, now, settings) = self.lock_state();
         if self.is_over() {
             return Vec::new();
         }
+
         let rule = Committed(fetched);
         let acquired = state.machine.acquire(member, fetched, order, &rule, now, &settings);
         // Drops old per-record data, left over if the group used delays, ordering or filters earlier.
         let start = state.machine.start;
         state.facts.forget_before(start);
-        self.watch_locks(&mut state);
-        self.write_start_later(&mut state);
+        self.schedule_expiry(&mut state);
+        self.write_progress_later(&mut state);
         acquired
     }
 
@@ -195,13 +196,14 @@ impl SharePartition {
         &self.node.clock
     }
 
-    /// For each batch, whether it must be inspected before [`SharePartition::select`].
+    /// For each batch, whether its records must be inspected before [`SharePartition::select`].
     pub fn unknown(&self, fetched: &[FetchedBatch]) -> Vec<bool> {
         let state = self.state.lock();
         fetched.iter().map(|batch| !batch.is_aborted && !state.facts.have(batch.base)).collect()
     }
 
-    /// As [`SharePartition::acquire`], with delays, ordering or filters. `facts` describe the newly inspected batches.
+    /// Like [`SharePartition::acquire`], for a group with delays, ordering or filters. `facts`
+    /// describe the batches that were newly inspected.
     pub fn select(
         self: &Arc<Self>,
         member: &str,
@@ -209,19 +211,21 @@ impl SharePartition {
         facts: Vec<BatchFacts>,
         order: &AcquireOrder,
     ) -> Vec<AcquiredRecords> {
-        let (mut state, now, settings) = self.begin();
+        let (mut state, now, settings) = self.lock_state();
         if self.is_over() {
             return Vec::new();
         }
-        let SharedState { machine, facts: known, .. } = &mut *state;
-        known.add(facts);
+
+        let SharedState { machine, facts: all_facts, .. } = &mut *state;
+        all_facts.add(facts);
         // Nobody gets the records of aborted transactions, whatever is in them.
         let aborted = fetched.iter().filter(|batch| batch.is_aborted);
-        known.add(aborted.map(|batch| BatchFacts::nothing(Span::new(batch.base, batch.last))));
-        let acquired = machine.select(member, fetched, order, known, now, &settings);
-        known.forget_before(machine.start);
-        self.watch_locks(&mut state);
-        self.write_start_later(&mut state);
+        all_facts.add(aborted.map(|batch| BatchFacts::nothing(Span::new(batch.base, batch.last))));
+
+        let acquired = machine.select(member, fetched, order, all_facts, now, &settings);
+        all_facts.forget_before(machine.start);
+        self.schedule_expiry(&mut state);
+        self.write_progress_later(&mut state);
         acquired
     }
 
@@ -236,20 +240,20 @@ impl SharePartition {
         batches: &[AcknowledgementBatch],
     ) -> Result<(), ErrorCode> {
         let stored = {
-            let (mut state, now, settings) = self.begin();
+            let (mut state, now, settings) = self.lock_state();
             let changes = state.machine.acknowledge(member, batches, now, &settings)?;
-            self.give_back(&mut state, changes)
+            self.store_acknowledgements(&mut state, changes)
         };
         stored.await
     }
 
     /// Releases all records that the member holds: its session has ended, or it has left. Others may have them at once.
     pub fn release(self: &Arc<Self>, member: &str) {
-        let (mut state, now, settings) = self.begin();
+        let (mut state, now, settings) = self.lock_state();
         let before = state.machine.next_fetch_offset(&settings);
         let freed = state.machine.release(member, &settings);
         self.settle(&mut state, freed, now, &settings);
-        self.announce(before, &state, &settings);
+        self.wake_if_available(before, &state, &settings);
     }
 
     /// Resolves when there may be records for the caller: new ones up to the end that `watch` names, or others that are
@@ -287,12 +291,12 @@ impl SharePartition {
     }
 
     /// Stops delivering records until the state is confirmed to be current.
-    pub(super) fn doubt(&self) {
+    pub(super) fn suspend(&self) {
         self.valid_in.fetch_or(LeaderEpoch::MIN, Ordering::AcqRel);
     }
 
     /// Whether the state may be stale.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(super) fn is_suspended(&self) -> bool {
         self.valid_in.load(Ordering::Acquire) < 0
     }
 
@@ -302,10 +306,10 @@ impl SharePartition {
     }
 
     /// Resumes delivery in a new leader epoch.
-    pub(super) fn go_on(self: &Arc<Self>, leader_epoch: LeaderEpoch) {
+    pub(super) fn resume(self: &Arc<Self>, leader_epoch: LeaderEpoch) {
         self.valid_in.store(leader_epoch, Ordering::Release);
-        let (mut state, ..) = self.begin();
-        self.watch_locks(&mut state);
+        let (mut state, ..) = self.lock_state();
+        self.schedule_expiry(&mut state);
         self.write_missed_later(&mut state);
     }
 
@@ -332,28 +336,29 @@ impl SharePartition {
         });
     }
 
-    /// Locks the state, after expiring due locks and dropping the records that the log has deleted.
-    pub(super) fn begin(
+    /// Locks the state, expires due locks, and drops the records that the log has deleted. Also
+    /// returns the monotonic time and the group's settings, for the caller's decision.
+    pub(super) fn lock_state(
         self: &Arc<Self>,
     ) -> (MutexGuard<'_, SharedState>, Millis, DeliverySettings) {
         let now = self.node.clock.monotonic();
         let settings = self.settings.now(&self.node, &self.group);
         let mut state = self.state.lock();
-        self.keep_time(&mut state, now, &settings);
+        self.expire_due(&mut state, now, &settings);
         (state, now, settings)
     }
 
-    /// Wakes a waiting request if there is something for it that was not there before. Most acknowledgements change
-    /// nothing for others.
-    pub(super) fn announce(
+    /// Wakes a waiting request if a change has made records available. `before` is the next fetch
+    /// offset from before the change. Most acknowledgements change nothing for other members.
+    pub(super) fn wake_if_available(
         &self,
         before: Option<Offset>,
         state: &SharedState,
         settings: &DeliverySettings,
     ) {
-        let now = state.machine.next_fetch_offset(settings);
-        self.line.set_full(now.is_none());
-        let is_earlier = now.is_some_and(|now| before.is_none_or(|before| now < before));
+        let after = state.machine.next_fetch_offset(settings);
+        self.line.set_full(after.is_none());
+        let is_earlier = after.is_some_and(|after| before.is_none_or(|before| after < before));
         // Delivery settings such as key order may have held back records until earlier ones were done.
         if is_earlier || settings.has_selection {
             self.line.wake();

@@ -1,6 +1,7 @@
 //! The records of a dead-letter queue (KIP-1191). Pure.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
@@ -43,32 +44,34 @@ impl DeadLetters {
         ]
     }
 
-    /// A batch with the dead letters of the records from `from` to `last`, of at most `bytes_max` if it has more than
-    /// one. Also returns the offset at which the next batch starts. A dead letter has its record's key and value if
-    /// `originals` has them.
+    /// Builds a batch with the dead letters of the records at `offsets`, as many as fit into
+    /// `bytes_max`, but at least one. Also returns the offset at which the next batch starts.
+    ///
+    /// A dead letter has its record's key and value if `originals` has them.
     pub(crate) fn batch(
         &self,
-        (from, last): (Offset, Offset),
+        offsets: RangeInclusive<Offset>,
         originals: &BTreeMap<Offset, Original>,
         now: Millis,
         bytes_max: usize,
     ) -> (Bytes, Offset) {
+        let (from, last) = offsets.into_inner();
         let mut batch = BatchBuilder::new();
         let mut next = from;
         while let Some(records) = self.next(next).filter(|records| records.first <= last) {
             let texts = self.headers(&records);
             let headers_len: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
             // As in Kafka, a dead letter that would be too large for the queue has only its headers.
-            let original = originals.get(&records.first);
-            let original =
-                original.filter(|original| OVERHEAD + headers_len + original.len() <= bytes_max);
+            let original = originals
+                .get(&records.first)
+                .filter(|original| OVERHEAD + headers_len + original.len() <= bytes_max);
             let size = OVERHEAD + headers_len + original.map_or(0, Original::len);
-            let (key, value) = original.map_or((None, None), |original| {
-                (original.key.as_deref(), original.value.as_deref())
-            });
             if !batch.is_empty() && batch.uncompressed_size() + size > bytes_max {
                 return (batch.build(), records.first);
             }
+
+            let key = original.and_then(|original| original.key.as_deref());
+            let value = original.and_then(|original| original.value.as_deref());
             let headers = texts.iter().map(|(name, text)| RecordHeader {
                 key: name.as_bytes(),
                 value: Some(text.as_bytes()),
@@ -76,7 +79,7 @@ impl DeadLetters {
             let kept = original
                 .into_iter()
                 .flat_map(|original| &original.headers)
-                .map(|(name, it)| RecordHeader { key: name.as_bytes(), value: Some(it) });
+                .map(|(name, bytes)| RecordHeader { key: name.as_bytes(), value: Some(bytes) });
             batch.append_with_headers(
                 now,
                 key,
@@ -117,7 +120,7 @@ mod tests {
         let mut next = 0;
         let mut batches = 0;
         while letters.next(next).is_some() {
-            let (batch, behind) = letters.batch((next, 20), &originals, 1_000, 700);
+            let (batch, behind) = letters.batch(next..=20, &originals, 1_000, 700);
             let batch = split(&batch).next().expect("a batch").expect("a sound one");
             let mut records = batch.stream(1 << 20).expect("records");
             while let Some(record) = records.next_record().expect("a sound record") {
@@ -128,7 +131,7 @@ mod tests {
                 found.push((value, texts.collect::<Vec<_>>().join("/")));
             }
             next = behind;
-            batches = batches + 1;
+            batches += 1;
         }
         let text = |offset, deliveries| format!("orders/3/{offset}/packers/{deliveries}/{why}");
         let expected =

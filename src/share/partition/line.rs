@@ -75,9 +75,10 @@ impl WaitingRequests {
     pub(super) fn follow(&self, view: &PartitionView, watch: Watch) {
         let mut log = self.log.lock();
         // The watch must be renewed after a leader change, which wakes and removes all watches.
-        if log.as_ref().is_some_and(|(known, guard)| *known == watch && guard.is_parked()) {
+        if log.as_ref().is_some_and(|(current, guard)| *current == watch && guard.is_parked()) {
             return;
         }
+
         let queues = self.queues.clone();
         let wake = Wake::Call(Box::new(move |end| {
             // The watched end offset is negative after a leader change.

@@ -42,8 +42,8 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// A share partition that begins at `start`, with the state that the share coordinator has. Also returns the dead
-    /// letters whose writing a former leader has begun.
+    /// Rebuilds a share partition that begins at `start` from the ranges `stored` in the share
+    /// coordinator. Also returns the dead letters that a former leader had begun to write.
     ///
     /// # Errors
     /// `UNKNOWN_SERVER_ERROR` if the state contradicts itself.
@@ -59,16 +59,20 @@ impl Machine {
             if records.first < machine.next || records.is_empty() || records.last == Offset::MAX {
                 return Err(ErrorCode::UnknownServerError);
             }
+
             // Records missing from the stored state were acquired under a former leader, with an unknown outcome.
             let unknown = Span::new(machine.next, records.first - 1);
             if !unknown.is_empty() {
                 machine.push(unknown, State::Available, 0);
             }
-            let state = state_of(batch.delivery_state).ok_or(ErrorCode::UnknownServerError)?;
+
+            let state =
+                state_from_code(batch.delivery_state).ok_or(ErrorCode::UnknownServerError)?;
             let deliveries = batch.delivery_count;
             if state == State::Archiving {
-                let is_often = deliveries >= settings.deliveries_max;
-                let cause = if is_often { Cause::DeliveredTooOften } else { Cause::Rejected };
+                let has_reached_limit = deliveries >= settings.deliveries_max;
+                let cause =
+                    if has_reached_limit { Cause::DeliveredTooOften } else { Cause::Rejected };
                 letters.push(DeadLetter { records, deliveries, cause });
             }
             machine.push(records, state, deliveries);
@@ -92,7 +96,8 @@ impl Machine {
     /// The offset at which to read for the next acquisition; none if the in-flight limit is reached.
     pub(super) fn next_fetch_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
         let available = self.runs.next_available(self.start).map(|(span, _)| span.first);
-        available.or((self.in_flight() < settings.in_flight_max).then_some(self.next))
+        let may_take_new = self.in_flight() < settings.in_flight_max;
+        available.or(may_take_new.then_some(self.next))
     }
 
     pub(super) const fn is_done_up_to(&self, end: Offset) -> bool {
@@ -101,25 +106,26 @@ impl Machine {
 
     /// How many of the records may be acquired, assuming that the in-flight limit allows new ones.
     pub(super) fn available(&self, records: Span) -> i64 {
-        let mut count = records.and(Span::new(self.next, Offset::MAX - 1)).len().max(0);
+        let mut count = records.intersect(Span::new(self.next, Offset::MAX - 1)).len().max(0);
         let mut from = records.first.max(self.start);
-        while let Some((found, _)) = self.runs.next_available(from)
-            && found.first <= records.last
+        while let Some((available, _)) = self.runs.next_available(from)
+            && available.first <= records.last
         {
-            count += found.and(records).len();
-            from = found.last + 1;
+            count += available.intersect(records).len();
+            from = available.last + 1;
         }
         count
     }
 
-    /// Whether the share coordinator's state has finished a record that this leader's state has not.
+    /// Whether the share coordinator's state, with its `start` offset and `stored` ranges, has
+    /// finished a record that is still open here. Then another leader has delivered it.
     pub(super) fn is_behind(&self, start: Offset, stored: &[StoredBatch]) -> bool {
         let is_open = |(_, run): (Span, &Run)| {
             matches!(run.state, State::Available | State::Delayed(_) | State::Acquired(_))
         };
         let done = stored
             .iter()
-            .filter(|batch| state_of(batch.delivery_state) != Some(State::Available))
+            .filter(|batch| state_from_code(batch.delivery_state) != Some(State::Available))
             .map(|batch| Span::new(batch.first_offset, batch.last_offset));
         done.chain([Span::new(self.start, start.saturating_sub(1))])
             .filter(|records| !records.is_empty())
@@ -155,6 +161,7 @@ impl Machine {
         freed
     }
 
+    /// Takes records from the member that holds them, and notes the results in `freed`.
     fn free(&mut self, records: Span, run: &Run, settings: &DeliverySettings, freed: &mut Freed) {
         let outcome = released(run, settings);
         self.runs.set(records, outcome.state(), run.deliveries);
@@ -257,7 +264,7 @@ impl Outcome {
 }
 
 /// The state with this number. No leader stores that a record is acquired (1).
-fn state_of(code: i8) -> Option<State> {
+fn state_from_code(code: i8) -> Option<State> {
     match code {
         0 | 1 => Some(State::Available),
         2 => Some(State::Acknowledged),

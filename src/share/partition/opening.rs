@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::cut::{cut, cut_at};
+use super::cut::{find_truncation, rewind};
 use super::dependencies::Dependencies;
 use super::handle::{SharePartition, SharedState};
 use super::machine::Machine;
@@ -31,8 +31,10 @@ const UNDECIDED: Offset = -1;
 /// followers.
 const COMMIT_WAIT: Duration = Duration::from_secs(5);
 
-/// Opens the share partition of `group` for the leader of `leader_epoch`. `former` is its previous instance on this
-/// broker.
+/// Opens the share partition of `group` for the leader of `leader_epoch`.
+///
+/// `former` is its previous instance on this broker, which continues if its state is still current.
+/// Otherwise the state is read from the share coordinator, and rewound if the log has lost records.
 pub(super) async fn open(
     node: &Arc<Dependencies>,
     group: &str,
@@ -41,36 +43,39 @@ pub(super) async fn open(
     former: Option<Arc<SharePartition>>,
 ) -> Result<Arc<SharePartition>, ErrorCode> {
     if let Some(former) = former.filter(|former| !former.has_ended()) {
-        // After an unclean election the share coordinator must learn of this leader: see `older_state`.
+        // After an unclean election the share coordinator must learn of this leader, by a read.
         let must_read = former.read_in.load(Ordering::Acquire) != leader_epoch
             && replica.is_unclean(leader_epoch);
         if !must_read && may_continue(&former, leader_epoch).await? {
-            former.go_on(leader_epoch);
+            former.resume(leader_epoch);
             return Ok(former);
         }
         former.end();
     }
-    let older = older_state(node, group, &replica, leader_epoch).await?;
+
+    let older = state_epoch_before_unclean_election(node, group, &replica, leader_epoch).await?;
     let mut stored = read(node, group, &replica, leader_epoch).await?;
     let view = replica.view().await?;
-    let mut again = Vec::new();
+    let mut to_write_again = Vec::new();
     let is_older = older == Some(stored.state_epoch);
-    if let Some(end) = cut_at(&view, leader_epoch, &stored, is_older) {
-        (stored, again) = cut(node, group, &replica, (stored, end)).await?;
+    if let Some(end) = find_truncation(&view, leader_epoch, &stored, is_older) {
+        (stored, to_write_again) = rewind(node, group, &replica, stored, end).await?;
     }
+
     let start = match stored.start_offset {
-        UNDECIDED => first_start(node, group, &replica, leader_epoch).await?,
+        UNDECIDED => initial_start_offset(node, group, &replica, leader_epoch).await?,
         start => start,
     };
     let settings = LiveSettings::default();
     let (mut machine, letters) =
         Machine::load(start, &stored.state_batches, &settings.now(node, group)).inspect_err(|_| {
-            let batches = stored.state_batches.iter().map(|it| format!("{}-{}", it.first_offset, it.last_offset));
+            let batches = stored.state_batches.iter().map(|batch| format!("{}-{}", batch.first_offset, batch.last_offset));
             let batches = in_brackets(batches);
             tracing::error!(%group, partition = %replica.name, start, %batches, "the stored state of a share partition is inconsistent");
         })?;
-    let known = Stored { start: stored.start_offset, done: machine.done() };
+    let progress = Stored { start: stored.start_offset, done: machine.done() };
     machine.forget_before(view.log_start_offset());
+
     let partition = Arc::new(SharePartition {
         group: group.into(),
         replica,
@@ -79,24 +84,25 @@ pub(super) async fn open(
         state_epoch: stored.state_epoch,
         node: node.clone(),
         settings,
-        state: SharedState::new(machine, Writes::new(known)),
+        state: SharedState::new(machine, Writes::new(progress)),
         line: Default::default(),
         sooner: Default::default(),
         valid_in: leader_epoch.into(),
         has_ended: Default::default(),
         lock_timeouts: Default::default(),
     });
+
     if stored.start_offset == UNDECIDED {
         partition.write_start();
     }
     // The write is retried until the share coordinator has it, or accepted records would be delivered again.
-    partition.write(&mut partition.state.lock(), Write::of_past(again));
-    partition.give_up(&mut partition.state.lock(), letters);
+    partition.write(&mut partition.state.lock(), Write::without_reply(to_write_again));
+    partition.queue_dead_letters(&mut partition.state.lock(), letters);
     Ok(partition)
 }
 
-/// Whether `former` may continue in this epoch: no other broker has had its state since this one read it, and no
-/// earlier leader can still get it.
+/// Whether `former` may continue in this leader epoch: no other broker has taken over its state
+/// since this broker read it, and no earlier leader can still do so.
 async fn may_continue(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
@@ -105,6 +111,7 @@ async fn may_continue(
     if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
         return Ok(true);
     }
+
     let (before, next) = {
         let state = former.state.lock();
         (state.writes.stored, state.machine.next)
@@ -114,22 +121,25 @@ async fn may_continue(
         // Another leader has truncated the log, and may have written other records at those offsets.
         return Ok(false);
     }
-    let found = look(&former.node, &former.group, &former.replica, leader_epoch).await?;
+
+    let summary = read_summary(&former.node, &former.group, &former.replica, leader_epoch).await?;
     // Compares start offsets, allowing for a write in flight. A deleted and re-created group has another one.
     let now = former.state.lock().writes.stored;
-    let is_same = (before.start..=now.start).contains(&found.start_offset)
-        || (former.is_busy() && found.start_offset >= before.start);
-    let is_fenced = found.leader_epoch > former.read_in.load(Ordering::Acquire);
-    if !is_same || is_fenced || found.state_epoch != former.state_epoch {
+    let has_same_start = (before.start..=now.start).contains(&summary.start_offset)
+        || (former.is_busy() && summary.start_offset >= before.start);
+    let is_fenced = summary.leader_epoch > former.read_in.load(Ordering::Acquire);
+    if !has_same_start || is_fenced || summary.state_epoch != former.state_epoch {
         return Ok(false);
     }
+
     let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
     Ok(has_no_gap || fence_others(former, leader_epoch).await?)
 }
 
-/// Fences the partition leaders between `former`'s epoch and the current one. Such a leader, if cut off, could read the
-/// share state much later, fence this broker, and rewind the state to its log's end. False if one has already changed
-/// the state.
+/// Fences the partition's leaders between `former`'s epoch and the current one, by reading the
+/// state. Such a leader, if cut off, could read the state much later, fence this broker, and rewind
+/// the state to the end of its own log. Returns false if such a leader has already changed the
+/// state.
 async fn fence_others(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
@@ -143,7 +153,7 @@ async fn fence_others(
 
 /// The epoch of the state in the share coordinator, if this leader began by an unclean election and has not read it
 /// yet. The log may have other records at its offsets by now.
-async fn older_state(
+async fn state_epoch_before_unclean_election(
     node: &Dependencies,
     group: &str,
     replica: &Replica,
@@ -152,16 +162,16 @@ async fn older_state(
     if !replica.is_unclean(leader_epoch) {
         return Ok(None);
     }
-    let found = look(node, group, replica, leader_epoch).await?;
+    let summary = read_summary(node, group, replica, leader_epoch).await?;
     // The leader epoch is 0 if no leader has read the state since the group's offsets were set, perhaps to new records.
     // The state left by a partition's first leader looks the same. Such a state is rewound only if it is beyond the
     // log's end.
-    let is_older = (1..leader_epoch).contains(&found.leader_epoch);
-    Ok(is_older.then_some(found.state_epoch))
+    let is_older = (1..leader_epoch).contains(&summary.leader_epoch);
+    Ok(is_older.then_some(summary.state_epoch))
 }
 
 /// Reads a summary of the share partition's state from the share coordinator, without fencing any leader.
-async fn look(
+async fn read_summary(
     node: &Dependencies,
     group: &str,
     replica: &Replica,
@@ -182,19 +192,21 @@ async fn look(
         topics: vec![topic],
         ..Default::default()
     };
+
     let response = node.persister.summary(request).await;
-    let found = response
+    let result = response
         .results
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .next()
         .ok_or(ErrorCode::UnknownServerError)?;
-    result_for_members(found.error_code)?;
-    Ok(found)
+    result_for_members(result.error_code)?;
+    Ok(result)
 }
 
-/// Where the group begins to read the partition (`share.auto.offset.reset`).
-async fn first_start(
+/// Finds the offset at which a group begins to read a partition for the first time, according to
+/// `share.auto.offset.reset`.
+async fn initial_start_offset(
     node: &Dependencies,
     group: &str,
     replica: &Arc<Replica>,
@@ -207,12 +219,13 @@ async fn first_start(
         OffsetReset::Latest => None,
         OffsetReset::Since(span) => Some(node.clock.now().saturating_sub(span)),
     };
+
     // Waits for the high watermark: otherwise members would get records that are older than the group.
     until_committed_is_known(replica, leader_epoch).await?;
     let end = view.high_watermark();
     let Some(since) = since else { return Ok(end) };
     let search =
-        first_since(&node.table, (replica, &view), since, |one| replica.search_failed(one));
+        first_since(&node.table, (replica, &view), since, |error| replica.search_failed(error));
     let found = Box::pin(search).await.map_err(|code| match code {
         // Members keep waiting until remote storage can be searched.
         ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError if replica.is_tiered() => {
@@ -239,7 +252,7 @@ async fn until_committed_is_known(
     Ok(())
 }
 
-/// Reads the share partition's state from the share coordinator.
+/// Reads the share partition's state from the share coordinator, which fences earlier leaders.
 async fn read(
     node: &Dependencies,
     group: &str,
@@ -258,17 +271,18 @@ async fn read(
         topics: vec![topic],
         ..Default::default()
     };
+
     let response = node.persister.read(request).await;
-    let found = response
+    let result = response
         .results
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .next()
         .ok_or(ErrorCode::UnknownServerError)?;
-    result_for_members(found.error_code)?;
+    result_for_members(result.error_code)?;
     // The leadership may have moved during the read, without the share coordinator knowing it yet.
     if replica.check_reader(NONE, false) != Ok(leader_epoch) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    Ok(found)
+    Ok(result)
 }

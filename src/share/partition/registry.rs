@@ -61,14 +61,14 @@ impl RegistryEntry {
         self.former = self.latest().cloned();
         self.cell = Arc::default();
         if let Some(former) = &self.former {
-            former.doubt();
+            former.suspend();
         }
     }
 }
 
 #[derive(Default)]
 struct RegistryEntries {
-    places: HashMap<Arc<str>, HashMap<TopicIdPartition, RegistryEntry>>,
+    entries: HashMap<Arc<str>, HashMap<TopicIdPartition, RegistryEntry>>,
     count: usize,
     /// The number of entries at which unneeded ones are removed.
     crowded_at: usize,
@@ -76,15 +76,15 @@ struct RegistryEntries {
 
 impl RegistryEntries {
     fn get(&self, group: &str, id: &TopicIdPartition) -> Option<&RegistryEntry> {
-        self.places.get(group)?.get(id)
+        self.entries.get(group)?.get(id)
     }
 
-    fn tidy(&mut self) {
-        self.places.retain(|_, places| {
-            places.retain(|_, place| place.is_needed());
-            !places.is_empty()
+    fn remove_unneeded(&mut self) {
+        self.entries.retain(|_, partitions| {
+            partitions.retain(|_, entry| entry.is_needed());
+            !partitions.is_empty()
         });
-        self.count = self.places.values().map(HashMap::len).sum();
+        self.count = self.entries.values().map(HashMap::len).sum();
         self.crowded_at = 64.max(2 * self.count);
     }
 }
@@ -93,13 +93,13 @@ impl RegistryEntries {
 #[derive(Clone)]
 pub struct SharePartitions {
     node: Arc<Dependencies>,
-    places: Arc<RwLock<RegistryEntries>>,
+    entries: Arc<RwLock<RegistryEntries>>,
 }
 
 impl SharePartitions {
     /// Creates an empty registry of share partitions.
     pub fn new(node: Dependencies) -> Self {
-        Self { node: Arc::new(node), places: Arc::default() }
+        Self { node: Arc::new(node), entries: Arc::default() }
     }
 
     /// Returns the share partition. At its first use in a leader epoch, its state is read from the share coordinator.
@@ -115,11 +115,11 @@ impl SharePartitions {
         if let Some(partition) = self.opened(group, id) {
             return Ok(partition);
         }
-        let place = self.current_place(group, id)?;
+        let entry = self.current_entry(group, id)?;
         let node = self.node.clone();
         let group = group.to_owned();
         let opening = task::spawn(async move {
-            let RegistryEntry { replica, leader_epoch, cell, former } = place;
+            let RegistryEntry { replica, leader_epoch, cell, former } = entry;
             let open = || opening::open(&node, &group, replica, leader_epoch, former);
             // Concurrent requests share one answer of the share coordinator. If each asked again after an error,
             // members' retries would pile up here while it is unavailable.
@@ -130,55 +130,57 @@ impl SharePartitions {
 
     /// The share partition, if it is open and delivers records.
     pub fn opened(&self, group: &str, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
-        let places = self.places.read();
-        places.get(group, &id).filter(|place| place.is_current())?.opened().cloned()
+        let entries = self.entries.read();
+        entries.get(group, &id).filter(|entry| entry.is_current())?.opened().cloned()
     }
 
     /// The share partition that acknowledgements go to. In a new leader epoch that is the previous epoch's, until the
     /// first fetch: the share coordinator refuses its writes if another leader has taken over.
     pub fn get(&self, group: &str, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
-        self.places.read().get(group, &id)?.latest().cloned()
+        self.entries.read().get(group, &id)?.latest().cloned()
     }
 
     /// Closes the share partitions of a group that has no member left on this broker. Delayed records, and changes that
     /// are not stored yet, are kept for its next member.
     pub fn forget_group(&self, group: &str) {
-        let mut places = self.places.write();
-        places
-            .places
-            .get_mut(group)
-            .into_iter()
-            .flat_map(HashMap::values_mut)
-            .for_each(RegistryEntry::retire);
+        let mut registry = self.entries.write();
+        let Some(partitions) = registry.entries.get_mut(group) else { return };
+        for entry in partitions.values_mut() {
+            entry.retire();
+        }
     }
 
     /// All open share partitions.
     pub fn all(&self) -> Vec<Arc<SharePartition>> {
-        let places = self.places.read();
-        let places = places.places.values().flat_map(HashMap::values);
-        places
-            .filter(|place| place.is_current())
-            .filter_map(|place| place.opened().cloned())
+        let registry = self.entries.read();
+        registry
+            .entries
+            .values()
+            .flat_map(HashMap::values)
+            .filter(|entry| entry.is_current())
+            .filter_map(|entry| entry.opened().cloned())
             .collect()
     }
 
-    /// The entry of a share partition in the current leader epoch.
-    fn current_place(&self, group: &str, id: TopicIdPartition) -> Result<RegistryEntry, ErrorCode> {
+    /// Returns the entry of a share partition for the current leader epoch, and creates it if
+    /// necessary.
+    fn current_entry(&self, group: &str, id: TopicIdPartition) -> Result<RegistryEntry, ErrorCode> {
         let replica = self.replica(&id)?;
         let leader_epoch = replica.check_reader(NONE, false)?;
-        let mut places = self.places.write();
-        if let Some(place) = places.get(group, &id).filter(|place| place.is_current()) {
-            return Ok(place.clone());
+        let mut entries = self.entries.write();
+        if let Some(entry) = entries.get(group, &id).filter(|entry| entry.is_current()) {
+            return Ok(entry.clone());
         }
-        if places.count >= places.crowded_at {
-            places.tidy();
+
+        if entries.count >= entries.crowded_at {
+            entries.remove_unneeded();
         }
-        let before = places.get(group, &id).filter(|place| Arc::ptr_eq(&place.replica, &replica));
+        let before = entries.get(group, &id).filter(|entry| Arc::ptr_eq(&entry.replica, &replica));
         let former = before.and_then(RegistryEntry::latest).cloned();
-        let place = RegistryEntry { replica, leader_epoch, cell: Arc::default(), former };
-        let replaced = places.places.entry(group.into()).or_default().insert(id, place.clone());
-        places.count += usize::from(replaced.is_none());
-        Ok(place)
+        let entry = RegistryEntry { replica, leader_epoch, cell: Arc::default(), former };
+        let replaced = entries.entries.entry(group.into()).or_default().insert(id, entry.clone());
+        entries.count += usize::from(replaced.is_none());
+        Ok(entry)
     }
 
     fn replica(&self, id: &TopicIdPartition) -> Result<Arc<Replica>, ErrorCode> {
@@ -201,13 +203,13 @@ mod tests {
     fn the_request_after_a_failure_tries_again() {
         actix_rt::System::new().block_on(async {
             let (replica, _partition) = running().await;
-            let place = |result| {
+            let entry = |result| {
                 let replica = replica.clone();
                 let cell = Arc::new(OnceCell::new_with(result));
                 RegistryEntry { replica, leader_epoch: 0, cell, former: None }
             };
-            assert!(place(None).is_current(), "it is being opened");
-            assert!(!place(Some(Err(ErrorCode::CoordinatorNotAvailable))).is_current());
+            assert!(entry(None).is_current(), "it is being opened");
+            assert!(!entry(Some(Err(ErrorCode::CoordinatorNotAvailable))).is_current());
         });
     }
 }

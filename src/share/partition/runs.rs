@@ -26,7 +26,7 @@ impl Span {
     }
 
     /// The intersection of two spans; empty (`last` before `first`) if they do not overlap.
-    pub(super) fn and(self, other: Self) -> Self {
+    pub(super) fn intersect(self, other: Self) -> Self {
         Self { first: self.first.max(other.first), last: self.last.min(other.last) }
     }
 
@@ -159,9 +159,15 @@ impl Runs {
 
     /// The number of record batches that have records in these runs.
     pub(super) fn batches(&self) -> u64 {
-        let mut last = None;
-        let is_new = |run: &&Run| last.replace(run.batch) != Some(run.batch);
-        self.runs.values().filter(is_new).count() as u64
+        let mut count = 0;
+        let mut previous = None;
+        for run in self.runs.values() {
+            if previous != Some(run.batch) {
+                count += 1;
+                previous = Some(run.batch);
+            }
+        }
+        count
     }
 
     pub(super) fn first(&self) -> Option<(Span, &Run)> {
@@ -201,21 +207,23 @@ impl Runs {
 
     /// The records that `member` holds.
     pub(super) fn held_by(&self, member: &str) -> Vec<(Span, Run)> {
-        let runs = self
-            .held
+        self.held
             .get(member)
             .into_iter()
             .flatten()
             .filter_map(|first| self.runs.get_key_value(first))
-            .map(with_span);
-        runs.map(|(span, run)| (span, run.clone())).collect()
+            .map(with_span)
+            .map(|(span, run)| (span, run.clone()))
+            .collect()
     }
 
     /// The parts of the runs that lie within `within`.
     pub(super) fn overlapping(&self, within: Span) -> impl Iterator<Item = (Span, &Run)> {
-        let from = self.runs.range(..=within.first).next_back().map_or(within.first, |(k, _)| *k);
+        let from =
+            self.runs.range(..=within.first).next_back().map_or(within.first, |(first, _)| *first);
         let runs = self.runs.range(from..=within.last.max(from)).map(with_span);
-        runs.map(move |(span, run)| (span.and(within), run)).filter(|(span, _)| !span.is_empty())
+        runs.map(move |(span, run)| (span.intersect(within), run))
+            .filter(|(span, _)| !span.is_empty())
     }
 
     /// Adds records after the last one.
@@ -224,7 +232,8 @@ impl Runs {
         self.put(span.first, Run { last: span.last, state, deliveries, batch });
     }
 
-    /// Gives the records of `span`, which lie within one run, another state.
+    /// Changes the state of the records of `span`, which must lie within one run. The run is split
+    /// as needed.
     pub(super) fn set(&mut self, span: Span, state: State, deliveries: i16) {
         let Some(first) = self.runs.range(..=span.first).next_back().map(|(first, _)| *first)
         else {
@@ -232,6 +241,7 @@ impl Runs {
         };
         let Some(old) = self.remove_run(first) else { return };
         debug_assert!(old.last >= span.last, "the records are in one run");
+
         if first < span.first {
             self.add(first, Run { last: span.first - 1, ..old.clone() });
         }
@@ -255,13 +265,14 @@ impl Runs {
 
     /// Adds a run and joins it with equal neighbours.
     fn put(&mut self, mut first: Offset, mut run: Run) {
-        let before = self.runs.range(..first).next_back();
-        if let Some(before) =
-            before.filter(|(_, other)| other.last + 1 == first && run.is_like(other))
+        if let Some((&previous_first, previous)) = self.runs.range(..first).next_back()
+            && previous.last + 1 == first
+            && run.is_like(previous)
         {
-            first = *before.0;
+            first = previous_first;
             self.remove_run(first);
         }
+
         if self.runs.get(&(run.last + 1)).is_some_and(|after| run.is_like(after))
             && let Some(after) = self.remove_run(run.last + 1)
         {
@@ -270,6 +281,7 @@ impl Runs {
         self.add(first, run);
     }
 
+    /// Inserts a run, and enters it into the indexes.
     fn add(&mut self, first: Offset, run: Run) {
         if run.state == State::Available {
             self.available.insert(first);
@@ -286,6 +298,7 @@ impl Runs {
         self.runs.insert(first, run);
     }
 
+    /// Removes the run that starts at `first`, also from the indexes.
     fn remove_run(&mut self, first: Offset) -> Option<Run> {
         let run = self.runs.remove(&first)?;
         if run.state == State::Available {
@@ -343,6 +356,7 @@ impl Runs {
     }
 }
 
-fn with_span<'a>((first, run): (&Offset, &'a Run)) -> (Span, &'a Run) {
+fn with_span<'a>(entry: (&Offset, &'a Run)) -> (Span, &'a Run) {
+    let (first, run) = entry;
     (Span::new(*first, run.last), run)
 }

@@ -30,9 +30,10 @@ impl Machine {
     ) -> Vec<AcquiredRecords> {
         let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
         self.skip_missing(order.from, head.base);
-        self.look_ahead(fetched, settings);
+        self.add_fetched(fetched, settings);
+
         let within = Span::new(head.base.max(self.start), tail.last.min(self.next - 1));
-        let choice = Choice::of(&self.runs, facts, within, order.records_max, now);
+        let choice = Choice::new(&self.runs, facts, within, order.records_max, now);
         let mut acquisition = Acquisition::new(member, order, &choice, now, settings);
         self.take_available(within, &mut acquisition);
         self.advance();
@@ -40,14 +41,17 @@ impl Machine {
     }
 
     /// Applies the retry backoff to the records that `changes` have made available again.
-    pub(super) fn rest(
+    pub(super) fn apply_retry_backoff(
         &mut self,
         changes: &[StateBatch],
         now: Millis,
         settings: &DeliverySettings,
     ) {
-        let is_available = |change: &&StateBatch| change.delivery_state == AVAILABLE;
-        for change in changes.iter().filter(is_available).filter(|_| settings.retry_ms > 0) {
+        if settings.retry_ms <= 0 {
+            return;
+        }
+
+        for change in changes.iter().filter(|change| change.delivery_state == AVAILABLE) {
             let records = Span::new(change.first_offset, change.last_offset);
             let parts: Vec<_> = self
                 .runs
@@ -62,8 +66,8 @@ impl Machine {
         }
     }
 
-    /// Adds the records that were read, up to the in-flight limit.
-    fn look_ahead(&mut self, fetched: &[FetchedBatch], settings: &DeliverySettings) {
+    /// Adds the fetched batches to the in-flight state, until its limit is reached.
+    fn add_fetched(&mut self, fetched: &[FetchedBatch], settings: &DeliverySettings) {
         for batch in fetched {
             if batch.last < self.next {
                 continue;
@@ -71,6 +75,7 @@ impl Machine {
             if self.in_flight() >= settings.in_flight_max {
                 return;
             }
+
             if self.runs.is_empty() {
                 self.start = self.start.max(batch.base);
                 self.next = self.start;

@@ -58,17 +58,18 @@ impl BatchFacts {
 
 impl Selection {
     /// Parses a group's delay, ordering and filter settings; none if it gets its records as in Kafka.
-    pub(super) fn of(own: &ConfigMap) -> Option<Self> {
-        let value = |name: &str| own.get(name).map(|value| value.trim());
+    pub(super) fn from_group_config(config: &ConfigMap) -> Option<Self> {
+        let value = |name: &str| config.get(name).map(|value| value.trim());
         let header = value("share.priority.header").filter(|header| !header.is_empty());
         let selection = Self {
             delay_ms: value("share.delivery.delay.ms").and_then(|ms| ms.parse().ok()).unwrap_or(0),
             has_key_order: value("share.key.order")
-                .is_some_and(|is| is.eq_ignore_ascii_case("true")),
+                .is_some_and(|enabled| enabled.eq_ignore_ascii_case("true")),
             priority_header: header.map(str::to_owned),
             // Parsing should not fail: the controller has validated the filter.
             filter: value("share.filter").and_then(|text| RecordFilter::parse(text).ok()?),
         };
+
         let is_plain = selection.delay_ms <= 0
             && !selection.has_key_order
             && selection.priority_header.is_none()
@@ -92,12 +93,13 @@ impl Selection {
         Ok(BatchFacts { batch: Span::new(header.base_offset, header.last_offset()), facts })
     }
 
+    /// Inspects one record. `shift` converts its wall-clock timestamp to monotonic time.
     fn fact(&self, record: &Record<'_>, shift: Millis) -> Fact {
         static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         // As in Kafka's clients, the last header of a name counts.
         let header = |name: &str| {
-            let found = record.headers.filter(|header| header.key == name.as_bytes()).last()?;
-            Some(found.value.unwrap_or_default().to_vec())
+            let last = record.headers.filter(|header| header.key == name.as_bytes()).last()?;
+            Some(last.value.unwrap_or_default().to_vec())
         };
         let priority = self
             .priority_header
@@ -108,7 +110,7 @@ impl Selection {
         Fact {
             offset: record.offset,
             due: if self.delay_ms > 0 { due } else { Millis::MIN },
-            key: record.key.filter(|_| self.has_key_order).map(|key| SEED.hash_one(key)),
+            key: if self.has_key_order { record.key.map(|key| SEED.hash_one(key)) } else { None },
             priority: priority.unwrap_or(0),
             is_wanted: self.filter.as_ref().is_none_or(|filter| filter.matches(&header)),
         }
@@ -141,17 +143,18 @@ impl Facts {
         }
     }
 
-    /// The records of `span` in order; none for one that the log does not have. Records of batches that were not looked
-    /// at are left out.
+    /// The offsets of `span` in order, each with its record's facts, or `None` if the log does not
+    /// have the record. Batches that were not inspected are left out.
     pub(super) fn within(&self, span: Span) -> impl Iterator<Item = (Offset, Option<&Fact>)> {
-        let from = self.batches.range(..=span.first).next_back().map_or(span.first, |(at, _)| *at);
+        let from =
+            self.batches.range(..=span.first).next_back().map_or(span.first, |(first, _)| *first);
         let batches = self.batches.range(from..=span.last.max(from));
-        batches.flat_map(move |(_, known)| {
-            let part = known.batch.and(span);
-            let at = known.facts.partition_point(|fact| fact.offset < part.first);
-            let mut facts = known.facts[at..].iter().peekable();
-            let fact = move |offset| (offset, facts.next_if(|fact| fact.offset == offset));
-            (part.first..=part.last).map(fact)
+        batches.flat_map(move |(_, inspected)| {
+            let part = inspected.batch.intersect(span);
+            let index = inspected.facts.partition_point(|fact| fact.offset < part.first);
+            let mut facts = inspected.facts[index..].iter().peekable();
+            (part.first..=part.last)
+                .map(move |offset| (offset, facts.next_if(|fact| fact.offset == offset)))
         })
     }
 }

@@ -55,8 +55,10 @@ impl DeliverySettings {
     }
 
     /// Applies the retry backoff settings from the group's own configuration, the only place that has them.
-    fn with(self, own: &ConfigMap) -> Self {
-        let ms = |name: &str, or| own.get(name).and_then(|ms| ms.trim().parse().ok()).unwrap_or(or);
+    fn with_retry_backoff(self, overrides: &ConfigMap) -> Self {
+        let ms = |name: &str, default| {
+            overrides.get(name).and_then(|ms| ms.trim().parse().ok()).unwrap_or(default)
+        };
         let retry_ms = ms("share.retry.backoff.ms", self.retry_ms);
         Self { retry_ms, retry_max_ms: ms("share.retry.backoff.max.ms", self.retry_max_ms), ..self }
     }
@@ -85,7 +87,7 @@ impl Default for DeliverySettings {
 /// A group's delivery settings, cached with the configuration and metadata that they were derived from.
 struct CachedSettings {
     config: Arc<Config>,
-    own: Option<Arc<ConfigMap>>,
+    overrides: Option<Arc<ConfigMap>>,
     settings: DeliverySettings,
     selection: Option<Arc<Selection>>,
 }
@@ -95,29 +97,33 @@ struct CachedSettings {
 pub(super) struct LiveSettings(Mutex<Option<CachedSettings>>);
 
 impl LiveSettings {
-    /// The settings of `group` at this moment.
+    /// Returns the current settings of `group`, from the cache unless the configuration has
+    /// changed.
     pub(super) fn now(&self, node: &Dependencies, group: &str) -> DeliverySettings {
         let config = node.config.load_full();
         let image = node.image.load();
-        let own = image.configs.get(ResourceType::GROUP, group);
-        let has_dead_letters = node.letters.is_some() && has_queue(&image, own);
-        let is_same = |cached: &CachedSettings| {
-            Arc::ptr_eq(&cached.config, &config)
-                && cached.own.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
-                && cached.settings.has_dead_letters == has_dead_letters
-        };
+        let overrides = image.configs.get(ResourceType::GROUP, group);
+        let has_dead_letters = node.letters.is_some() && has_queue(&image, overrides);
+
         let mut cached = self.0.lock();
-        if let Some(cached) = cached.as_ref().filter(|cached| is_same(cached)) {
+        if let Some(cached) = cached.as_ref()
+            && Arc::ptr_eq(&cached.config, &config)
+            && cached.overrides.as_ref().map(Arc::as_ptr) == overrides.map(Arc::as_ptr)
+            && cached.settings.has_dead_letters == has_dead_letters
+        {
             return cached.settings;
         }
+
         let group = ShareSettings::of(&config).of_group(&image, group);
         let mut settings = DeliverySettings::new(&group, has_dead_letters);
-        if let Some(own) = own {
-            settings = settings.with(own);
+        if let Some(overrides) = overrides {
+            settings = settings.with_retry_backoff(overrides);
         }
-        let selection = own.and_then(|own| Selection::of(own)).map(Arc::new);
+        let selection =
+            overrides.and_then(|overrides| Selection::from_group_config(overrides)).map(Arc::new);
         settings.has_selection = selection.is_some();
-        *cached = Some(CachedSettings { config, own: own.cloned(), settings, selection });
+        *cached =
+            Some(CachedSettings { config, overrides: overrides.cloned(), settings, selection });
         settings
     }
 
@@ -129,8 +135,8 @@ impl LiveSettings {
 }
 
 /// Whether the cluster has dead-letter queues, and the group names one.
-fn has_queue(image: &Image, own: Option<&Arc<ConfigMap>>) -> bool {
-    let topic = own.and_then(|own| own.get(DEAD_LETTER_TOPIC));
+fn has_queue(image: &Image, overrides: Option<&Arc<ConfigMap>>) -> bool {
+    let topic = overrides.and_then(|overrides| overrides.get(DEAD_LETTER_TOPIC));
     topic.is_some_and(|topic| !topic.trim().is_empty())
         && image.features.level(SHARE_VERSION) >= WITH_DEAD_LETTERS
 }

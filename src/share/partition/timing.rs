@@ -9,11 +9,10 @@ use super::machine::Freed;
 use super::settings::DeliverySettings;
 use super::writes::Write;
 use vltava_protocol::types::Millis;
-use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 
 impl SharePartition {
     /// Expires the locks and delays that are due by `now`, and forgets the records that the log has deleted.
-    pub(super) fn keep_time(
+    pub(super) fn expire_due(
         self: &Arc<Self>,
         state: &mut SharedState,
         now: Millis,
@@ -25,14 +24,15 @@ impl SharePartition {
         if self.has_ended() || (!is_due && log_start <= state.machine.start) {
             return;
         }
+
         let before = state.machine.next_fetch_offset(settings);
         state.machine.forget_before(log_start);
         let freed = state.machine.expire(now, settings);
-        let records = |change: &StateBatch| change.last_offset - change.first_offset + 1;
-        let count = freed.changes.iter().map(records).sum::<i64>();
+        let count: i64 =
+            freed.changes.iter().map(|change| change.last_offset - change.first_offset + 1).sum();
         self.lock_timeouts.fetch_add(u64::try_from(count).unwrap_or(0), Ordering::Relaxed);
         self.settle(state, freed, now, settings);
-        self.announce(before, state, settings);
+        self.wake_if_available(before, state, settings);
     }
 
     /// Handles records that their members have lost: applies the backoff, stores the changes, and queues dead letters.
@@ -43,24 +43,25 @@ impl SharePartition {
         now: Millis,
         settings: &DeliverySettings,
     ) {
-        state.machine.rest(&freed.changes, now, settings);
-        self.watch_locks(state);
-        self.write(state, Write::of_past(freed.changes));
-        self.give_up(state, freed.letters);
+        state.machine.apply_retry_backoff(&freed.changes, now, settings);
+        self.schedule_expiry(state);
+        self.write(state, Write::without_reply(freed.changes));
+        self.queue_dead_letters(state, freed.letters);
     }
 
     /// Makes sure that a task expires the next lock or delay in time.
-    pub(super) fn watch_locks(self: &Arc<Self>, state: &mut SharedState) {
+    pub(super) fn schedule_expiry(self: &Arc<Self>, state: &mut SharedState) {
         let Some(next) = state.machine.runs.next_end() else { return };
         match state.timed {
             Some(timed) if timed <= next => return,
             Some(_) => self.sooner.notify_one(),
-            None => self.run(self.clone().end_locks()),
+            None => self.run(self.clone().run_expiry_timer()),
         }
         state.timed = Some(next);
     }
 
-    async fn end_locks(self: Arc<Self>) {
+    /// The task that sleeps until the next lock or delay expires. Locking the state expires it.
+    async fn run_expiry_timer(self: Arc<Self>) {
         while let Some(wait_ms) = self.until_next_end() {
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
             // Wakes at the next expiry, or when an earlier one is added, whichever comes first.
@@ -70,8 +71,11 @@ impl SharePartition {
 
     /// The time until the next lock or delay expires. None if there is nothing to wait for.
     fn until_next_end(self: &Arc<Self>) -> Option<Millis> {
-        let (mut state, now, _) = self.begin();
-        state.timed = state.machine.runs.next_end().filter(|_| self.leads());
+        let (mut state, now, _) = self.lock_state();
+        state.timed = match state.machine.runs.next_end() {
+            Some(next) if self.leads() => Some(next),
+            _ => None,
+        };
         state.timed.map(|next| next - now)
     }
 }

@@ -22,7 +22,7 @@ use vltava_protocol::wire::messages::write_share_group_state::{
 use vltava_runtime::faults;
 
 /// The delay before a request retries failed changes, or reports records that are done without an acknowledgement.
-const LATER: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Changes that are stored together.
 pub(super) struct Write {
@@ -34,7 +34,7 @@ pub(super) struct Write {
 
 impl Write {
     /// Changes that are final whether they are stored or not: expired locks, and archived records.
-    pub(super) fn of_past(changes: Vec<StateBatch>) -> Self {
+    pub(super) fn without_reply(changes: Vec<StateBatch>) -> Self {
         Self { changes, reply: None }
     }
 }
@@ -44,11 +44,11 @@ impl Write {
 pub(super) struct Writes {
     waiting: Vec<Write>,
     /// Whether a task is writing the waiting changes.
-    is_served: bool,
+    has_writer: bool,
     /// Changes that have happened, but could not be stored.
     missed: Vec<StateBatch>,
-    /// Whether a write to the share coordinator is scheduled after the delay [`LATER`].
-    is_later: bool,
+    /// Whether a write to the share coordinator is scheduled after the delay [`RETRY_DELAY`].
+    is_retry_scheduled: bool,
     /// The start offset and the count of finished records that the share coordinator last stored.
     pub(super) stored: Stored,
 }
@@ -70,7 +70,7 @@ impl Writes {
 
     /// Whether some changes have not reached the share coordinator yet.
     pub(super) const fn is_busy(&self) -> bool {
-        self.is_served || !self.missed.is_empty()
+        self.has_writer || !self.missed.is_empty()
     }
 
     /// Drops the waiting changes. The members get an error.
@@ -81,19 +81,22 @@ impl Writes {
 }
 
 impl SharePartition {
-    /// Stores changes that a member has made. The result comes when they are final.
-    pub(super) fn give_back(
+    /// Queues the changes of a member's acknowledgement. The future resolves when they are stored,
+    /// or rolled back.
+    pub(super) fn store_acknowledgements(
         self: &Arc<Self>,
         state: &mut SharedState,
         changes: Vec<StateBatch>,
     ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        let result = (!changes.is_empty())
-            .then(|| {
-                let (reply, result) = oneshot::channel();
-                self.write(state, Write { changes, reply: Some(reply) });
-                result
-            })
-            .filter(|_| !faults::is_planted("accepted-before-stored"));
+        let mut result = None;
+        if !changes.is_empty() {
+            let (reply, receiver) = oneshot::channel();
+            self.write(state, Write { changes, reply: Some(reply) });
+            if !faults::is_planted("accepted-before-stored") {
+                result = Some(receiver);
+            }
+        }
+
         async move {
             let Some(result) = result else { return Ok(()) };
             // The reply channel closes without a result when the share partition ends.
@@ -111,12 +114,13 @@ impl SharePartition {
     /// Stores the share partition's start offset. Otherwise the next leader would choose a new group's start again, and
     /// skip records that its members have not acknowledged yet.
     pub(super) fn write_start(self: &Arc<Self>) {
-        self.queue(&mut self.state.lock(), Write::of_past(Vec::new()));
+        self.queue(&mut self.state.lock(), Write::without_reply(Vec::new()));
     }
 
-    /// Tells the share coordinator soon if more records are done than it knows. Members have acknowledged none of
-    /// these: they were aborted, or the group does not get them. Without this its lag would grow.
-    pub(super) fn write_start_later(self: &Arc<Self>, state: &mut SharedState) {
+    /// Schedules a write if more records are done than the share coordinator knows. No
+    /// acknowledgement reports records that were aborted or filtered out, so the group's lag would
+    /// otherwise grow.
+    pub(super) fn write_progress_later(self: &Arc<Self>, state: &mut SharedState) {
         if state.machine.done() > state.writes.stored.done {
             self.write_later(state);
         }
@@ -129,36 +133,43 @@ impl SharePartition {
         }
     }
 
+    /// Schedules a write after a delay, unless one is scheduled already. It is skipped if nothing
+    /// is left to store by then.
     fn write_later(self: &Arc<Self>, state: &mut SharedState) {
-        if self.has_ended() || std::mem::replace(&mut state.writes.is_later, true) {
+        if self.has_ended() || std::mem::replace(&mut state.writes.is_retry_scheduled, true) {
             return;
         }
+
         let partition = self.clone();
         self.run(async move {
-            tokio::time::sleep(LATER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             let mut state = partition.state.lock();
-            state.writes.is_later = false;
+            state.writes.is_retry_scheduled = false;
             let is_behind = state.machine.done() > state.writes.stored.done;
             if is_behind || !state.writes.missed.is_empty() {
-                partition.queue(&mut state, Write::of_past(Vec::new()));
+                partition.queue(&mut state, Write::without_reply(Vec::new()));
             }
         });
     }
 
+    /// Queues changes for the writer task, and starts that task if necessary.
     fn queue(self: &Arc<Self>, state: &mut SharedState, mut write: Write) {
         if self.has_ended() {
             return;
         }
-        if self.is_in_doubt() {
+        if self.is_suspended() {
             // Do not write: if the group was deleted, the stored state belongs to a new group of the same name.
             match write.reply {
-                Some(_) => drop(state.machine.stored(&write.changes, false)),
+                Some(_) => {
+                    state.machine.stored(&write.changes, false);
+                }
                 None => state.writes.missed.append(&mut write.changes),
             }
             return;
         }
+
         state.writes.waiting.push(write);
-        if !std::mem::replace(&mut state.writes.is_served, true) {
+        if !std::mem::replace(&mut state.writes.has_writer, true) {
             self.run(self.clone().serve());
         }
     }
@@ -166,24 +177,27 @@ impl SharePartition {
     async fn serve(self: Arc<Self>) {
         while let Some((request, writes, stored)) = self.next_request() {
             let response = self.node.persister.write(request).await;
-            self.written(writes, code_of(&response), stored);
+            self.written(writes, error_code_of(&response), stored);
         }
     }
 
-    /// The next request, with all waiting changes; none ends the writer task.
+    /// Takes all waiting and missed changes, and builds one request of them. Also returns the
+    /// writes that it covers, and the progress that it stores. `None` ends the writer task.
     pub(super) fn next_request(&self) -> Option<(WriteShareGroupStateRequest, Vec<Write>, Stored)> {
         let mut state = self.state.lock();
-        let SharedState { machine, writes: all, .. } = &mut *state;
-        let mut writes = std::mem::take(&mut all.waiting);
-        all.is_served = !writes.is_empty();
+        let SharedState { machine, writes: queue, .. } = &mut *state;
+        let mut writes = std::mem::take(&mut queue.waiting);
+        queue.has_writer = !writes.is_empty();
         if writes.is_empty() {
             return None;
         }
-        let missed = std::mem::take(&mut all.missed)
+
+        let missed = std::mem::take(&mut queue.missed)
             .into_iter()
             .filter(|change| change.last_offset >= machine.start)
             .collect();
-        writes.insert(0, Write::of_past(missed));
+        writes.insert(0, Write::without_reply(missed));
+
         let partition = PartitionData {
             partition: self.replica.id.partition,
             state_epoch: self.state_epoch,
@@ -206,7 +220,11 @@ impl SharePartition {
         Some((request, writes, Stored { start: machine.start, done: machine.done() }))
     }
 
-    /// Completes the members' changes, or rolls them back.
+    /// Handles the share coordinator's answer, the error `code`, to a request from
+    /// [`Self::next_request`].
+    ///
+    /// Members' changes become final, or are rolled back, and the members get their replies. Other
+    /// changes that were not stored are kept for a later request.
     pub(super) fn written(self: &Arc<Self>, writes: Vec<Write>, code: i16, stored: Stored) {
         let result = result_for_members(code);
         if result.is_err() {
@@ -215,6 +233,7 @@ impl SharePartition {
             let error = ErrorCode::name_of(code);
             tracing::warn!(%group, partition = %name, %error, "cannot store the state of a share partition");
         }
+
         let settings = self.settings.now(&self.node, &self.group);
         let mut state = self.state.lock();
         let before = state.machine.next_fetch_offset(&settings);
@@ -224,23 +243,29 @@ impl SharePartition {
                 (Some(reply), _) => {
                     let letters = state.machine.stored(&changes, result.is_ok());
                     if result.is_ok() {
-                        state.machine.rest(&changes, self.node.clock.monotonic(), &settings);
+                        state.machine.apply_retry_backoff(
+                            &changes,
+                            self.node.clock.monotonic(),
+                            &settings,
+                        );
                     }
-                    self.give_up(&mut state, letters);
+                    self.queue_dead_letters(&mut state, letters);
                     replies.push(reply);
                 }
                 (None, Err(_)) => state.writes.missed.append(&mut changes),
                 (None, Ok(())) => {}
             }
         }
+
         if result.is_ok() {
             state.writes.stored = stored;
         } else {
             self.write_later(&mut state);
         }
-        self.watch_locks(&mut state);
-        self.announce(before, &state, &settings);
+        self.schedule_expiry(&mut state);
+        self.wake_if_available(before, &state, &settings);
         drop(state);
+
         if ends_share_partition(code) {
             self.end();
         }
@@ -269,12 +294,12 @@ fn joined<'a>(changes: impl Iterator<Item = &'a StateBatch>) -> Vec<StateBatch> 
     joined
 }
 
-fn code_of(response: &WriteShareGroupStateResponse) -> i16 {
+fn error_code_of(response: &WriteShareGroupStateResponse) -> i16 {
     let partition = response.results.first().and_then(|topic| topic.partitions.first());
-    partition.map_or(ErrorCode::UnknownServerError.code(), |one| one.error_code)
+    partition.map_or(ErrorCode::UnknownServerError.code(), |partition| partition.error_code)
 }
 
-/// The share coordinator's answer as members get it.
+/// Translates the share coordinator's error code into the result that members get.
 pub(super) fn result_for_members(code: i16) -> Result<(), ErrorCode> {
     if code == 0 {
         return Ok(());

@@ -239,10 +239,10 @@ fn a_group_that_was_away_goes_on_unless_its_offsets_were_set() {
         assert_eq!(fetch(&opened, "amy"), Some((0, 9)));
         assert_eq!(opened.acknowledge("amy", &[acknowledgement(0, 3, 1)]).await, Ok(()));
         opened.release("amy");
-        opened.doubt();
+        opened.suspend();
         let again = open(&node, GROUP, replica.clone(), 0, Some(opened.clone())).await;
         assert!(again.is_ok_and(|again| Arc::ptr_eq(&opened, &again)));
-        opened.doubt();
+        opened.suspend();
         begin_state(&node, &replica, 2, 8).await;
         let next = open(&node, GROUP, replica, 0, Some(opened)).await.expect("there is a state");
         assert_eq!(fetch(&next, "amy"), Some((8, 9)));
@@ -255,7 +255,7 @@ fn an_acknowledgement_that_comes_too_late_is_rolled_back() {
     run(async |node, replica| {
         let opened = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&opened, "amy"), Some((0, 9)));
-        opened.doubt();
+        opened.suspend();
         let words = [acknowledgement(0, 9, 1)];
         let late = opened.acknowledge("amy", &words).await;
         assert_eq!(late, Err(ErrorCode::NotLeaderOrFollower));
@@ -341,10 +341,10 @@ fn concurrent_dead_letters_are_written_together() {
             let records = Span::new(offset, offset);
             vec![DeadLetter { records, deliveries: 1, cause: Cause::Rejected }]
         };
-        partition.give_up(&mut partition.state.lock(), letter(3));
+        partition.queue_dead_letters(&mut partition.state.lock(), letter(3));
         tokio::task::yield_now().await;
         for offset in [9, 5, 7] {
-            partition.give_up(&mut partition.state.lock(), letter(offset));
+            partition.queue_dead_letters(&mut partition.state.lock(), letter(offset));
         }
         assert_eq!(written.recv().await, Some(vec![3]));
         assert_eq!(written.recv().await, Some(vec![5, 7, 9]));

@@ -63,7 +63,7 @@ struct Write {
 }
 
 impl Write {
-    fn of_past(start: Offset, changes: Vec<StateBatch>) -> Self {
+    fn without_reply(start: Offset, changes: Vec<StateBatch>) -> Self {
         Self { start, changes, accepted: Vec::new(), is_open: false }
     }
 }
@@ -235,7 +235,7 @@ impl World {
         for letter in std::mem::take(&mut self.letters) {
             self.given_up.extend(letter.records.first..=letter.records.last);
             let changes = self.machine.archive(letter.records);
-            self.writes.push(Write::of_past(self.machine.start, changes));
+            self.writes.push(Write::without_reply(self.machine.start, changes));
         }
     }
 
@@ -243,7 +243,7 @@ impl World {
         self.now += by;
         let expired = self.machine.expire(self.now, &self.settings);
         self.letters.extend(expired.letters);
-        self.writes.push(Write::of_past(self.machine.start, expired.changes));
+        self.writes.push(Write::without_reply(self.machine.start, expired.changes));
     }
 
     /// Another broker leads. Some of the writes have still reached the share coordinator.
@@ -279,7 +279,7 @@ impl World {
                 let freed = self.machine.release(member, &self.settings);
                 self.held.retain(|_, (holder, _)| *holder != member);
                 self.letters.extend(freed.letters);
-                self.writes.push(Write::of_past(self.machine.start, freed.changes));
+                self.writes.push(Write::without_reply(self.machine.start, freed.changes));
             }
             96..98 => self.change_leader(),
             _ => {
