@@ -12,7 +12,7 @@ use vltava_requests::api::context::Context;
 use vltava_runtime::relay::relayed;
 
 /// Waits for the end of a task, and passes its panic on, so that the supervisor starts the actor again.
-pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
+pub(super) async fn join_next_task(tasks: &mut JoinSet<()>) {
     match tasks.join_next().await {
         Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Some(_) => {}
@@ -27,16 +27,18 @@ pub async fn run(context: Arc<Context>) {
     let mut running: BTreeMap<String, (Link, Vec<AbortHandle>)> = BTreeMap::new();
     tasks.spawn_local(relayed(settling::run(context.clone())));
     loop {
-        follow(&context, &mut running, &mut tasks);
+        update_link_tasks(&context, &mut running, &mut tasks);
         tokio::select! {
             biased;
-            () = watch_over(&mut tasks) => {}
+            () = join_next_task(&mut tasks) => {}
             changed = shown.changed() => if changed.is_err() { return },
         }
     }
 }
 
-fn follow(
+/// Brings the `running` tasks into line with the links in the metadata. The tasks of a link that
+/// was removed or changed are aborted, and those of a new or changed link are started.
+fn update_link_tasks(
     context: &Arc<Context>,
     running: &mut BTreeMap<String, (Link, Vec<AbortHandle>)>,
     tasks: &mut JoinSet<()>,
@@ -44,15 +46,17 @@ fn follow(
     let image = context.image();
     let links = mirrors::links(&image);
     running.retain(|_, (link, handles)| {
-        let stays = links.contains(link);
-        if !stays {
+        let is_unchanged = links.contains(link);
+        if !is_unchanged {
             handles.iter().for_each(AbortHandle::abort);
             Mirrors::of(context).offers.lock().remove(&link.name);
         }
-        stays
+        is_unchanged
     });
+
     for link in links {
         running.entry(link.name.clone()).or_insert_with(|| {
+            // On the source's side, a link only offers connections.
             if link.is_offer() {
                 let task = tasks.spawn_local(relayed(offering::run(context.clone(), link.clone())));
                 return (link, vec![task]);
@@ -64,6 +68,8 @@ fn follow(
             (link, handles)
         });
     }
+
+    // Forget the progress of partitions that this broker does not mirror any more.
     Mirrors::of(context).progress.lock().retain(|id, _| {
         let replica = context.partitions.get(id).filter(|replica| replica.leads());
         replica.is_some_and(|replica| replica.settings().is_mirrored)

@@ -69,7 +69,7 @@ pub(super) async fn retention(
     connection: &Connection,
     topic: &str,
 ) -> Result<Option<Retention>, Halt> {
-    Ok(Retention::of_answer(connection.ask(&Retention::question(topic)).await?))
+    Ok(Retention::from_response(connection.ask(&Retention::describe_request(topic)).await?))
 }
 
 /// A batch to ask for.
@@ -81,23 +81,31 @@ pub(super) struct Wanted<'a> {
     pub(super) size: usize,
 }
 
-/// Fetches one batch of each partition. `see` gets the index in `wanted` with the batch or the error code; it is not
-/// called for a partition for which the source returns nothing.
+/// Fetches one batch of each `wanted` partition. `on_answer` gets the index in `wanted`, with the
+/// batch or the error code. It is not called for a partition for which the source returns nothing.
 pub(super) async fn batches(
     connection: &Connection,
     wanted: &[Wanted<'_>],
-    mut see: impl FnMut(usize, Result<Batch<'_>, i16>),
+    mut on_answer: impl FnMut(usize, Result<Batch<'_>, i16>),
 ) -> Result<(), ClientError> {
-    let place =
-        |it: &Wanted<'_>| (it.job.led.source_name().to_owned(), it.job.led.replica.id.partition);
-    let mut open = wanted.iter().map(place).zip(0..).collect_map();
-    // Repeats the fetch for the remaining partitions. Each response has at least one batch, however large.
+    // The index in `wanted` of each partition without an answer, by its topic and number.
+    let mut open = wanted
+        .iter()
+        .enumerate()
+        .map(|(index, Wanted { job, .. })| {
+            ((job.led.source_name().to_owned(), job.led.replica.id.partition), index)
+        })
+        .collect_map();
+
+    // A response may leave partitions out because of its size limit, but it has at least one batch,
+    // however large. So repeat the fetch for the remaining partitions while that makes progress.
     while !open.is_empty() {
-        let request = request(open.values().map(|at: &usize| &wanted[*at]));
+        let request = request(open.values().map(|index: &usize| &wanted[*index]));
         let version = connection.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
         let response = connection.send(&request, version).await?;
-        let before = open.len();
+        let open_before = open.len();
         ClientError::check(response.error_code, None)?;
+
         for topic in response.responses {
             for data in topic.partitions {
                 let records = data.records.unwrap_or_default();
@@ -108,12 +116,13 @@ pub(super) async fn batches(
                         .map_err(|error| error.code().code()),
                     (code, _) => Err(code),
                 };
-                if let Some(at) = open.remove(&(topic.topic.clone(), data.partition_index)) {
-                    see(at, answer);
+                if let Some(index) = open.remove(&(topic.topic.clone(), data.partition_index)) {
+                    on_answer(index, answer);
                 }
             }
         }
-        if open.len() == before {
+
+        if open.len() == open_before {
             break;
         }
     }
@@ -121,11 +130,11 @@ pub(super) async fn batches(
 }
 
 fn request<'a>(wanted: impl Iterator<Item = &'a Wanted<'a>>) -> FetchRequest {
-    let each = wanted.map(|Wanted { job, offset, size }| {
+    let partitions = wanted.map(|Wanted { job, offset, size }| {
         target(job).read_from(*offset, i32::try_from(*size).unwrap_or(i32::MAX))
     });
     let max_bytes = RESPONSE_BYTES_MAX;
-    FetchRequest { max_wait_ms: WAIT_MS, min_bytes: 1, max_bytes, ..fetch::request(each) }
+    FetchRequest { max_wait_ms: WAIT_MS, min_bytes: 1, max_bytes, ..fetch::request(partitions) }
 }
 
 /// Fetches the first batch that ends at `offset` or later. An empty response is never taken for a gap.
@@ -135,12 +144,12 @@ pub(super) async fn batch(
     offset: Offset,
 ) -> Result<Bytes, Halt> {
     for _ in 0..ATTEMPTS {
-        let mut found = None;
-        let see = |_, answer: Result<Batch<'_>, i16>| {
-            found = Some(answer.map(|batch| Bytes::copy_from_slice(batch.bytes())));
+        let mut answered = None;
+        let on_answer = |_, answer: Result<Batch<'_>, i16>| {
+            answered = Some(answer.map(|batch| Bytes::copy_from_slice(batch.bytes())));
         };
-        batches(connection, &[Wanted { job, offset, size: 1 }], see).await?;
-        match found {
+        batches(connection, &[Wanted { job, offset, size: 1 }], on_answer).await?;
+        match answered {
             Some(Ok(bytes)) => return Ok(bytes),
             Some(Err(code)) => check(code)?,
             None => {}
@@ -150,6 +159,6 @@ pub(super) async fn batch(
 }
 
 /// The first batch of `bytes`.
-pub(super) fn first(bytes: &[u8]) -> Option<Batch<'_>> {
+pub(super) fn first_batch(bytes: &[u8]) -> Option<Batch<'_>> {
     Batch::parse(bytes).ok().flatten()
 }

@@ -26,25 +26,29 @@ pub(super) enum Flaw {
     Permanent(String),
 }
 
-/// The first header and the total size of the valid batches at the start of `records`; none without a whole batch. The
-/// local log ends at `at`, and the source's at `source_end`. Fails if the first batch is invalid.
+/// Validates the batches at the start of `records`, which a source has sent. Returns the header of
+/// the first batch and the size in bytes of all valid ones, or `None` if there is no whole batch.
+///
+/// The local log ends at `log_end`, and the source's at `source_end`. Fails only if the first batch
+/// is invalid.
 pub(super) fn valid_prefix(
     records: &[u8],
-    mut at: Point,
+    mut log_end: Point,
     source_end: Offset,
 ) -> Result<Option<(BatchHeader, usize)>, Flaw> {
     let mut first = None;
     let mut size = 0;
     for batch in split(records) {
-        let header = batch.map(|batch| *batch.header()).map_err(|it| unreadable(&it, at.offset));
-        match header.and_then(|header| check(&header, at, source_end).map(|()| header)) {
+        let header =
+            batch.map(|batch| *batch.header()).map_err(|error| unreadable(&error, log_end.offset));
+        match header.and_then(|header| check(&header, log_end, source_end).map(|()| header)) {
             Err(flaw) if first.is_none() => return Err(flaw),
             // Only the first batch may begin before the local log's end.
-            Ok(header) if first.is_none() || header.base_offset >= at.offset => {
+            Ok(header) if first.is_none() || header.base_offset >= log_end.offset => {
                 first.get_or_insert(header);
                 size += header.size_in_bytes();
-                let epoch = at.epoch.max(header.partition_leader_epoch);
-                at = Point { offset: header.next_offset(), epoch };
+                let epoch = log_end.epoch.max(header.partition_leader_epoch);
+                log_end = Point { offset: header.next_offset(), epoch };
             }
             // Stops at an unacceptable batch. The next fetch response begins with it, and it is handled then.
             _ => break,
@@ -62,27 +66,31 @@ fn unreadable(error: &RecordsError, end: Offset) -> Flaw {
     }
 }
 
-fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw> {
+/// Checks that a batch may follow a log that ends at `log_end`.
+fn check(header: &BatchHeader, log_end: Point, source_end: Offset) -> Result<(), Flaw> {
     let base = header.base_offset;
     let epoch = header.partition_leader_epoch;
     if !OFFSETS.contains(&base) || header.last_offset_delta < 0 || header.records_count < 0 {
-        let text = format!("A batch after offset {} has invalid offsets.", at.offset);
+        let text = format!("A batch after offset {} has invalid offsets.", log_end.offset);
         return Err(Flaw::Permanent(text));
     }
+
     // This also refuses this cluster's internal batch formats. A diskless reference would be served with another
     // topic's records.
     if header.codec().is_err() {
         return Err(Flaw::Permanent(format!("The batch at {base} has a codec that Kafka lacks.")));
     }
+
     // A lower epoch would make the log forget its earlier epochs, and the followers would truncate committed records.
-    if (0..at.epoch).contains(&epoch) {
+    if (0..log_end.epoch).contains(&epoch) {
         return Err(Flaw::Permanent(format!(
             "The batch at {base} has the epoch {epoch}, below {} of the records before it.",
-            at.epoch
+            log_end.epoch
         )));
     }
+
     // Kafka may send records beyond the high watermark in its response, but never after an offset gap.
-    if base > at.offset && base >= source_end {
+    if base > log_end.offset && base >= source_end {
         let text = format!("The source sent offset {base}, but its log ends at {source_end}.");
         return Err(Flaw::Transient(text));
     }
@@ -90,7 +98,7 @@ fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw
 }
 
 /// The offset after a batch whose header is not validated yet.
-pub(super) fn behind(header: &BatchHeader) -> Offset {
+pub(super) fn offset_after(header: &BatchHeader) -> Offset {
     header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1)
 }
 
@@ -108,79 +116,114 @@ pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
     (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc)
 }
 
-/// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
-/// A masked record is the same as its original. `has_masks`: whether the topic has masked tags.
-pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>, has_masks: bool) -> BatchComparison {
-    let one = ours.header();
-    let other = theirs.header();
-    if is_copy(one, other) {
+/// Decides whether two batches are copies of each other.
+///
+/// Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its CRC. So
+/// batches with different CRCs are compared record by record. A masked record counts as the same as
+/// its original. `has_masks` says whether the topic has masked tags.
+pub(super) fn compare_batches(
+    ours: &Batch<'_>,
+    theirs: &Batch<'_>,
+    has_masks: bool,
+) -> BatchComparison {
+    let our_header = ours.header();
+    let their_header = theirs.header();
+    if is_copy(our_header, their_header) {
         return BatchComparison::Same;
     }
-    if behind(one) <= other.base_offset || behind(other) <= one.base_offset {
+    let are_disjoint = offset_after(our_header) <= their_header.base_offset
+        || offset_after(their_header) <= our_header.base_offset;
+    if are_disjoint {
         return BatchComparison::Unknown;
     }
-    let lasting = |it: &BatchHeader| {
-        (it.base_offset, it.last_offset_delta, it.producer_id, it.producer_epoch, it.is_control())
-    };
-    let is_untouched =
-        |it: &BatchHeader| it.records_count > it.last_offset_delta && !it.has_delete_horizon();
-    if lasting(one) != lasting(other) {
+    if fields_kept_by_compaction(our_header) != fields_kept_by_compaction(their_header) {
         return BatchComparison::Different;
     }
-    let both = (digests(ours), digests(theirs));
-    let may_be_masked = [&both.0, &both.1].into_iter().any(|side| match side {
-        Ok(all) => all.values().any(|digest| digest.value.is_none()),
+
+    // Only compaction or masking can explain that the CRCs of two copies differ.
+    let our_digests = digests(ours);
+    let their_digests = digests(theirs);
+    let may_be_masked = [&our_digests, &their_digests].into_iter().any(|side| match side {
+        Ok(digests) => digests.values().any(|digest| digest.value.is_none()),
         Err(error) => has_masks && matches!(error, RecordsError::TooMuch(_)),
     });
-    if is_untouched(one) && is_untouched(other) && !may_be_masked {
+    if is_uncompacted(our_header) && is_uncompacted(their_header) && !may_be_masked {
         return BatchComparison::Different;
     }
-    let (Ok(ours), Ok(theirs)) = both else { return BatchComparison::Unknown };
-    let common: Vec<_> =
-        ours.iter().filter_map(|(at, it)| Some(theirs.get(at)?.matches(it))).collect();
-    match (common.is_empty(), common.contains(&false)) {
-        (true, _) => BatchComparison::Unknown,
-        (_, true) => BatchComparison::Different,
-        _ => BatchComparison::Same,
+
+    // Compare the records that both batches still have.
+    let (Ok(ours), Ok(theirs)) = (our_digests, their_digests) else {
+        return BatchComparison::Unknown;
+    };
+    let matches: Vec<bool> = ours
+        .iter()
+        .filter_map(|(offset, digest)| Some(theirs.get(offset)?.matches(digest)))
+        .collect();
+    if matches.is_empty() {
+        BatchComparison::Unknown
+    } else if matches.contains(&false) {
+        BatchComparison::Different
+    } else {
+        BatchComparison::Same
     }
+}
+
+fn fields_kept_by_compaction(header: &BatchHeader) -> impl PartialEq {
+    (
+        header.base_offset,
+        header.last_offset_delta,
+        header.producer_id,
+        header.producer_epoch,
+        header.is_control(),
+    )
+}
+
+/// Whether a batch still has a record at each offset, and was not marked by the cleaner.
+fn is_uncompacted(header: &BatchHeader) -> bool {
+    header.records_count > header.last_offset_delta && !header.has_delete_horizon()
 }
 
 /// The hashes of one record.
 struct Digest {
     timestamp: i64,
-    /// Of the key and the producer's headers; none if a mask has changed these too.
+    /// The hash of the key and the producer's headers; none if a mask has changed these too.
     rest: Option<u64>,
-    /// None for a masked record.
+    /// The hash that also covers the value; none for a masked record.
     value: Option<u64>,
 }
 
 impl Digest {
+    /// Whether two records are equal in all that neither has had masked.
     fn matches(&self, other: &Self) -> bool {
         let both = [self.rest.zip(other.rest), self.value.zip(other.value)];
-        self.timestamp == other.timestamp && both.into_iter().flatten().all(|(one, two)| one == two)
+        self.timestamp == other.timestamp
+            && both.into_iter().flatten().all(|(ours, theirs)| ours == theirs)
     }
 }
 
 /// The hashes of each record, by its offset.
 fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, Digest>, RecordsError> {
     let payload = batch.payload(UNPACKED_MAX)?;
-    let mut all = BTreeMap::new();
+    let mut digests = BTreeMap::new();
     for record in payload.records() {
         let record = record?;
         let mut hasher = DefaultHasher::new();
         record.key.hash(&mut hasher);
-        let headers = record.headers.filter(|header| header.key != MASKED.as_bytes());
-        headers.for_each(|header| (header.key, header.value).hash(&mut hasher));
+        for header in record.headers.filter(|header| header.key != MASKED.as_bytes()) {
+            (header.key, header.value).hash(&mut hasher);
+        }
+
         let mut marks = record
             .headers
             .filter(|header| header.key == MASKED.as_bytes())
-            .filter_map(|it| it.value);
+            .filter_map(|header| header.value);
         let rest = marks.all(|mark| !mark.starts_with(b"record")).then(|| hasher.finish());
+
         record.value.hash(&mut hasher);
         let value = (!is_masked(&record)).then(|| hasher.finish());
-        all.insert(record.offset, Digest { timestamp: record.timestamp, rest, value });
+        digests.insert(record.offset, Digest { timestamp: record.timestamp, rest, value });
     }
-    Ok(all)
+    Ok(digests)
 }
 
 #[cfg(test)]
@@ -233,8 +276,9 @@ mod tests {
     fn compacted_batches_are_compared_by_their_common_records() {
         let ours = compacted(b"a", &[10, 11]);
         let ours = Batch::parse(&ours).unwrap().unwrap();
-        let with =
-            |theirs: Vec<u8>| likeness(&ours, &Batch::parse(&theirs).unwrap().unwrap(), false);
+        let with = |theirs: Vec<u8>| {
+            compare_batches(&ours, &Batch::parse(&theirs).unwrap().unwrap(), false)
+        };
         assert_eq!(with(compacted(b"a", &[10, 11, 12])), BatchComparison::Same);
         assert_eq!(with(compacted(b"b", &[11])), BatchComparison::Different);
         assert_eq!(with(compacted(b"b", &[12])), BatchComparison::Unknown);
@@ -252,7 +296,7 @@ mod tests {
             for time in 0..3 {
                 theirs.append_with_headers(time, Some(key), Some(b""), [mark].into_iter());
             }
-            likeness(&ours, &Batch::parse(&theirs.build()).unwrap().unwrap(), false)
+            compare_batches(&ours, &Batch::parse(&theirs.build()).unwrap().unwrap(), false)
         };
         assert_eq!(masked(b"k"), BatchComparison::Same);
         assert_eq!(masked(b"other"), BatchComparison::Different);

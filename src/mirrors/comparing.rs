@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::asking::{self, Wanted, check, first};
-use crate::checking::{BatchComparison, behind, is_copy, likeness};
+use crate::asking::{self, Wanted, check, first_batch};
+use crate::checking::{BatchComparison, compare_batches, is_copy, offset_after};
 use crate::copying::locate;
 use crate::fetching::Job;
 use crate::leading::Halt;
@@ -36,47 +36,58 @@ const BREAK_MS: Millis = 10_000;
 
 /// The result of comparing a local log's last batch with the source's.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Last {
+enum LastBatch {
     /// The source has the same batch, or the local log has no records.
     Same,
     /// The source has a different batch, which compaction may explain, or the local log ends in a gap.
     Other,
+    /// The source has answered with this error code.
     Error(i16),
+    /// The source has not returned a batch.
     Silent,
 }
 
 /// A log that is being compared.
 struct Pending {
     job: Job,
-    at: Point,
+    /// The end of the local log.
+    end: Point,
+    /// The header of its last batch.
     header: Option<BatchHeader>,
-    last: Last,
+    last: LastBatch,
 }
 
 impl Pending {
-    async fn of(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
-        let at = locate(&job, cluster).await?;
+    /// Reads the end and the last batch of a local log.
+    async fn new(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
+        let end = locate(&job, cluster).await?;
         let led = &job.led;
+
         let mut header = None;
-        let mut last = Last::Same;
-        if led.replica.view().await?.local_start_offset() < at.offset {
-            let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
-            header = first(&bytes).map(|batch| *batch.header());
-            // Ignores a batch timestamp in the future, which a producer may have set.
-            let written_at =
-                header.map(|it| it.max_timestamp).filter(|at| (0..=now).contains(at)).unwrap_or(0);
+        let mut last = LastBatch::Same;
+        if led.replica.view().await?.local_start_offset() < end.offset {
+            let bytes = led.replica.read_bytes(end.offset - 1, 0).await?;
+            header = first_batch(&bytes).map(|batch| *batch.header());
+            // Without a stored time, the log counts as caught up to its last batch. A timestamp in
+            // the future, which a producer may have set, is ignored.
+            let written_at = header
+                .map(|header| header.max_timestamp)
+                .filter(|time| (0..=now).contains(time))
+                .unwrap_or(0);
             led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
-            last = if header.is_some() { Last::Silent } else { Last::Other };
+            last = if header.is_some() { LastBatch::Silent } else { LastBatch::Other };
         }
+
         if is_planted("mirror-trusts-epochs") {
             header = None;
-            last = Last::Same;
+            last = LastBatch::Same;
         }
-        Ok(Self { job, at, header, last })
+        Ok(Self { job, end, header, last })
     }
 }
 
-/// Compares local logs with the source's; returns each one's fetch offset. `cluster` is the source's cluster id.
+/// Compares the local logs of `jobs` with the source's. Returns for each partition the offset at
+/// which to fetch, or why it cannot be fetched. `cluster` is the source's cluster id.
 pub(super) async fn compare(
     context: &Context,
     connection: &Connection,
@@ -84,21 +95,22 @@ pub(super) async fn compare(
     jobs: Vec<Job>,
 ) -> Result<Vec<(TopicIdPartition, Result<Offset, Halt>)>, ClientError> {
     let mut results = Vec::new();
-    let mut all = Vec::new();
+    let mut logs = Vec::new();
     for job in jobs {
         let id = job.led.replica.id;
-        match Pending::of(job, cluster, context.clock.now()).await {
-            Ok(pending) => all.push(pending),
+        match Pending::new(job, cluster, context.clock.now()).await {
+            Ok(pending) => logs.push(pending),
             Err(halt) => results.push((id, Err(halt))),
         }
     }
-    let mut ends = epoch_ends(connection, &all).await?;
-    ask_last_batches(connection, &mut all).await?;
-    for one in all {
-        let replica = &one.job.led.replica;
-        let answer = ends.remove(&(one.job.led.source_name().to_owned(), replica.name.partition));
-        let agreed = agree(context, connection, &one, answer).await;
-        results.push((replica.id, agreed.map(|()| one.at.offset)));
+
+    let mut ends = epoch_ends(connection, &logs).await?;
+    ask_last_batches(connection, &mut logs).await?;
+    for log in logs {
+        let replica = &log.job.led.replica;
+        let answer = ends.remove(&(log.job.led.source_name().to_owned(), replica.name.partition));
+        let agreed = check_agreement(context, connection, &log, answer).await;
+        results.push((replica.id, agreed.map(|()| log.end.offset)));
     }
     Ok(results)
 }
@@ -106,11 +118,11 @@ pub(super) async fn compare(
 /// Asks where the last epoch of each log ends at the source (OffsetForLeaderEpoch, which Kafka has from 2.1 on).
 async fn epoch_ends(
     connection: &Connection,
-    all: &[Pending],
+    logs: &[Pending],
 ) -> Result<BTreeMap<(String, PartitionId), EpochEndOffset>, ClientError> {
     let mut topics = Vec::<OffsetForLeaderTopic>::new();
     let mut ends = BTreeMap::new();
-    for Pending { job, at, .. } in all.iter().filter(|one| one.at.epoch != NONE) {
+    for Pending { job, end, .. } in logs.iter().filter(|log| log.end.epoch != NONE) {
         let name = job.led.source_name();
         if topics.last().is_none_or(|last| last.topic != name) {
             topics.push(OffsetForLeaderTopic { topic: name.to_owned(), ..Default::default() });
@@ -119,11 +131,12 @@ async fn epoch_ends(
             last.partitions.push(OffsetForLeaderPartition {
                 partition: job.led.replica.id.partition,
                 current_leader_epoch: job.source_epoch,
-                leader_epoch: at.epoch,
+                leader_epoch: end.epoch,
                 ..Default::default()
             });
         }
     }
+
     if !topics.is_empty() {
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
         for topic in connection.ask(&request).await?.topics {
@@ -134,110 +147,130 @@ async fn epoch_ends(
     Ok(ends)
 }
 
-async fn ask_last_batches(connection: &Connection, all: &mut [Pending]) -> Result<(), ClientError> {
+/// Fetches the source's batch at the last offset of each log, and notes in [`Pending::last`] how it
+/// compares.
+async fn ask_last_batches(
+    connection: &Connection,
+    logs: &mut [Pending],
+) -> Result<(), ClientError> {
     let mut wanted = Vec::new();
     let mut asked = Vec::new();
-    for Pending { job, at, header, last } in all {
+    for Pending { job, end, header, last } in logs {
         let Some(header) = *header else { continue };
-        wanted.push(Wanted { job, offset: at.offset - 1, size: header.size_in_bytes() });
+        wanted.push(Wanted { job, offset: end.offset - 1, size: header.size_in_bytes() });
         asked.push((header, last));
     }
-    let asking = asking::batches(connection, &wanted, |index, answer| {
+
+    asking::batches(connection, &wanted, |index, answer| {
         let (ours, last) = &mut asked[index];
         **last = match answer {
-            Ok(theirs) if is_copy(ours, theirs.header()) => Last::Same,
-            Ok(_) => Last::Other,
-            Err(code) => Last::Error(code),
+            Ok(theirs) if is_copy(ours, theirs.header()) => LastBatch::Same,
+            Ok(_) => LastBatch::Other,
+            Err(code) => LastBatch::Error(code),
         };
-    });
-    asking.await
+    })
+    .await
 }
 
-/// Succeeds if the source has the same records as the local log, at all offsets that the source still has.
-async fn agree(
+/// Succeeds if the source has the same records as the local log, at all offsets that the source
+/// still has. `answer` says where the log's last epoch ends at the source.
+///
+/// If the source has other records, or has lost some, the error is the report for the controller.
+async fn check_agreement(
     context: &Context,
     connection: &Connection,
-    one: &Pending,
+    log: &Pending,
     answer: Option<EpochEndOffset>,
 ) -> Result<(), Halt> {
-    let Pending { job, at, last, .. } = one;
-    let mut shared = shared_by_epochs(job, *at, answer).await?;
-    let is_former = is_former_leader(context, job, at.epoch);
-    if shared >= at.offset {
+    let Pending { job, end, last, .. } = log;
+    let mut shared = shared_by_epochs(job, *end, answer).await?;
+    let is_former = is_former_leader(context, job, end.epoch);
+
+    // If the epochs agree, an identical last batch is proof enough.
+    if shared >= end.offset {
         match *last {
-            Last::Same => return Ok(()),
-            Last::Silent => return Err(asking::no_batch(at.offset - 1)),
+            LastBatch::Same => return Ok(()),
+            LastBatch::Silent => return Err(asking::no_batch(end.offset - 1)),
             // Either the source has deleted the local log's last offset, or its log is shorter.
-            Last::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
+            LastBatch::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
                 shared = shared.min(asking::offset(connection, job, LATEST).await?);
             }
-            Last::Error(code) => check(code)?,
-            Last::Other => {}
+            LastBatch::Error(code) => check(code)?,
+            LastBatch::Other => {}
         }
     }
+
+    // Otherwise compare the batches in the part that the epochs say is shared.
     let differs = match first_difference(context, connection, job, shared).await {
         // Ignores the error: the log is truncated anyway, and compared again afterwards.
-        Err(_) if shared < at.offset => None,
-        found => found?,
+        Err(_) if shared < end.offset => None,
+        searched => searched?,
     };
     match differs {
         Some(offset) => {
             let why = format!("The source has other records from about offset {offset} on.");
-            Err(lose(context, connection, job, offset, &why).await?)
+            Err(report_divergence(context, connection, job, offset, &why).await?)
         }
-        None if shared >= at.offset => Ok(()),
+        None if shared >= end.offset => Ok(()),
         None if is_former => {
             let text = "The source's leader has an older epoch than the mirrored records.";
             Err(Halt::Problem(text.to_owned()))
         }
-        None => Err(lose_tail(context, connection, job, shared..at.offset).await?),
+        None => Err(report_lost_tail(context, connection, job, shared..end.offset).await?),
     }
 }
 
-/// The offset up to which a log that ends at `at` agrees with the source, judging by leader epochs alone.
+/// The offset up to which a log that ends at `end` agrees with the source, judging by leader epochs
+/// alone.
 async fn shared_by_epochs(
     job: &Job,
-    at: Point,
+    end: Point,
     answer: Option<EpochEndOffset>,
 ) -> Result<Offset, Halt> {
-    if at.epoch == NONE {
-        return Ok(at.offset);
+    if end.epoch == NONE {
+        return Ok(end.offset);
     }
     let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
     check(answer.error_code)?;
-    if job.source_epoch < at.epoch && job.led.mirror.source_topic.is_zero() {
+    // Without topic ids, only its lower epoch shows that the source's topic was created again.
+    if job.source_epoch < end.epoch && job.led.mirror.source_topic.is_zero() {
         return Err(job.led.fail(format!(
             "The source's leader epoch {} is below {} of the mirrored records: its topic is another one.",
-            job.source_epoch, at.epoch
+            job.source_epoch, end.epoch
         )));
     }
+
     let keep = if answer.end_offset < 0 || answer.leader_epoch < 0 {
         // The source does not know the local log's last leader epoch.
-        Point { offset: at.offset, epoch: job.source_epoch }
+        Point { offset: end.offset, epoch: job.source_epoch }
     } else {
         Point { offset: answer.end_offset, epoch: answer.leader_epoch }
     };
-    if keep.offset >= at.offset && keep.epoch >= at.epoch {
-        return Ok(at.offset);
+    if keep.offset >= end.offset && keep.epoch >= end.epoch {
+        return Ok(end.offset);
     }
-    let looking = job.led.with_log(move |_, log| {
-        Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), keep))
-    });
-    looking.await
+    job.led
+        .with_log(move |_, log| {
+            Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), keep))
+        })
+        .await
 }
 
 /// Whether the source's leader has an epoch below `epoch`, and is still assumed to be a stale leader.
 fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
     let now = context.clock.monotonic();
     let mut progress = job.led.progress.lock();
-    let known = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
-    let since = known.map_or(now, |seen| seen.start);
+    let earlier = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
+    let since = earlier.map_or(now, |seen| seen.start);
     progress.older_leader = (job.source_epoch < epoch).then_some(since..now);
     job.source_epoch < epoch && now - since < FORMER_LEADER_MS
 }
 
-/// The end of the last batch that both logs have, if a batch before `end` differs. Two logs that have diverged never
-/// agree again, so this is a binary search. It begins with the last batch.
+/// Searches for a batch before `end` in which the two logs differ. If there is one, returns the end
+/// of the last batch that both logs share.
+///
+/// Two logs that have diverged never agree again, so this is a binary search. It begins with the
+/// last batch.
 async fn first_difference(
     context: &Context,
     connection: &Connection,
@@ -247,44 +280,56 @@ async fn first_difference(
     if is_planted("mirror-trusts-epochs") {
         return Ok(None);
     }
+
     let start = job.led.replica.view().await?.local_start_offset();
     let mut low = start.max(asking::offset(connection, job, EARLIEST).await?);
     if low >= end {
         return Ok(None);
     }
     let mut high = end.min(asking::offset(connection, job, LATEST).await?);
+
     let has_masks = masks::settings_of(&context.image(), &job.led.replica.name.topic).is_some();
     let mut shared = low;
     let mut differs = false;
     let mut offset = high - 1;
     while low < high {
         let bytes = asking::batch(connection, job, offset).await?;
-        let theirs = first(&bytes)
-            .filter(|batch| behind(batch.header()) > offset)
+        let theirs = first_batch(&bytes)
+            .filter(|batch| offset_after(batch.header()) > offset)
             .ok_or_else(|| asking::no_batch(offset))?;
         let base = theirs.header().base_offset;
-        let next = behind(theirs.header());
+        let next = offset_after(theirs.header());
+
         if base >= high {
             // Compaction at the source has removed all records in the range from `offset` on.
             high = offset;
         } else {
             let ours = job.led.replica.read_bytes(base.max(offset), 0).await?;
-            match first(&ours)
-                .map_or(BatchComparison::Unknown, |ours| likeness(&ours, &theirs, has_masks))
-            {
-                BatchComparison::Same => (low, shared) = (next, next),
-                BatchComparison::Different => (high, differs) = (base.min(offset), true),
+            let comparison = first_batch(&ours).map_or(BatchComparison::Unknown, |ours| {
+                compare_batches(&ours, &theirs, has_masks)
+            });
+            match comparison {
+                BatchComparison::Same => {
+                    low = next;
+                    shared = next;
+                }
+                BatchComparison::Different => {
+                    high = base.min(offset);
+                    differs = true;
+                }
+                // The batch proves nothing, so leave it out of the search.
                 BatchComparison::Unknown if next >= high => high = base.min(offset),
                 BatchComparison::Unknown => low = next,
             }
         }
+
         offset = low.midpoint(high).min(high.saturating_sub(1));
     }
     Ok(differs.then_some(shared.min(end)))
 }
 
 /// Builds the controller report for a log whose last `offsets` the source has lost.
-pub(super) async fn lose_tail(
+pub(super) async fn report_lost_tail(
     context: &Context,
     connection: &Connection,
     job: &Job,
@@ -295,11 +340,12 @@ pub(super) async fn lose_tail(
         offsets.start,
         offsets.end - 1
     );
-    lose(context, connection, job, offsets.start, &why).await
+    report_divergence(context, connection, job, offsets.start, &why).await
 }
 
-/// Builds the controller report for a log that agrees with the source only below `offset`.
-async fn lose(
+/// Builds the controller report for a log that agrees with the source only below `offset`: a
+/// truncation if the link follows losses, and otherwise a failure with the reason `why`.
+async fn report_divergence(
     context: &Context,
     connection: &Connection,
     job: &Job,
@@ -310,6 +356,7 @@ async fn lose(
     if is_planted("mirror-follows-losses") {
         return Ok(led.move_end(context, offset).await);
     }
+
     // The requests to the source used the topic's name, which may belong to a re-created topic by now.
     let name = led.source_name();
     let topics =
@@ -321,7 +368,7 @@ async fn lose(
         Err(Missing::Permanent(why)) => Ok(led.fail(why)),
         Ok(_) => {
             let keep = Point { offset, epoch: led.leader_epoch };
-            Ok(led.must_cut(keep, why, led.link(context).is_on(FOLLOW_LOSSES)))
+            Ok(led.require_truncation(keep, why, led.link(context).is_on(FOLLOW_LOSSES)))
         }
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::checking::{Flaw, valid_prefix};
 use crate::fetching::Job;
-use crate::leading::{Halt, Led};
+use crate::leading::{Halt, LedPartition};
 use vltava_log::Log;
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
@@ -13,13 +13,17 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 /// controller.
 const EPOCH_LEAD: LeaderEpoch = 10;
 
-/// The end of the local log, after checking that it may fetch from this source leader. `cluster` is that leader's
-/// cluster id.
+/// Returns the end of the local log, after checking that it may fetch from this source leader.
+/// `cluster` is that leader's cluster id.
+///
+/// The local leader epoch must be above the source's, so that this cluster's own batches will have
+/// higher epochs than the mirrored ones. If it is not, a higher one is requested.
 pub(super) async fn locate(job: &Job, cluster: Option<&str>) -> Result<Point, Halt> {
     let led = &job.led;
     if cluster.is_some_and(|cluster| cluster != led.mirror.source_cluster) {
         return Err(Halt::Problem("The source's leader belongs to another cluster.".to_owned()));
     }
+
     led.progress.lock().source_epoch = Some(job.source_epoch);
     if job.source_epoch >= LeaderEpoch::MAX / 2 - EPOCH_LEAD {
         return Err(
@@ -27,8 +31,9 @@ pub(super) async fn locate(job: &Job, cluster: Option<&str>) -> Result<Point, Ha
         );
     }
     if job.source_epoch >= led.leader_epoch {
-        return Err(led.raise(job.source_epoch + EPOCH_LEAD));
+        return Err(led.request_new_epoch(job.source_epoch + EPOCH_LEAD));
     }
+
     led.with_log(|_, log| {
         let offset = log.log_end_offset();
         let epoch = log.view().epochs().epoch_for_offset(offset - 1);
@@ -37,33 +42,38 @@ pub(super) async fn locate(job: &Job, cluster: Option<&str>) -> Result<Point, Ha
     .await
 }
 
-/// Appends the batches that were fetched for `end`, from a log that ends at `source_end`. Returns the new end.
+/// Appends the valid batches of `records`, which were fetched at the offset `end` from a log that
+/// ends at `source_end`. Returns the new end of the local log.
 pub(super) fn append(
-    led: &Led,
+    led: &LedPartition,
     log: &mut Log,
-    (end, source_end): (Offset, Offset),
+    end: Offset,
+    source_end: Offset,
     records: &Bytes,
     now: Millis,
 ) -> Result<Offset, Halt> {
     if log.log_end_offset() != end {
         return Err(Halt::Problem("The log has changed during a fetch.".to_owned()));
     }
+
     let epoch = log.view().epochs().epoch_for_offset(end - 1).unwrap_or(NONE);
     let (first, size) = match valid_prefix(records, Point { offset: end, epoch }, source_end) {
-        Ok(Some(sound)) => sound,
+        Ok(Some(valid)) => valid,
         Ok(None) => return Ok(end),
         Err(Flaw::Transient(why)) => return Err(Halt::Problem(why)),
         Err(Flaw::Permanent(why)) => return Err(led.fail(why)),
     };
+
     let records = &records.slice(..size);
     if first.base_offset < end {
         // The source's log may start within a batch (DeleteRecords). An empty log then begins with the whole batch.
         if log.log_start_offset() < end || first.last_offset() < end {
             let why = format!("The source's batches do not continue offset {end}.");
-            return Err(led.must_cut(Point::NOTHING, &why, false));
+            return Err(led.require_truncation(Point::NOTHING, &why, false));
         }
         log.truncate_fully_and_start_at(first.base_offset, now)?;
     }
+
     // Clears a known gap in the log: no replica in this cluster has the records that the leader may lack.
     log.accept_gap();
     if log.append_as_follower(records, led.leader_epoch - 1, now)?.is_none() {

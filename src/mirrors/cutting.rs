@@ -1,7 +1,7 @@
 //! A truncation that an operator or the link's settings have allowed: its extent, and the backup of the removed
 //! records, which is kept for a day.
 
-use crate::leading::{Halt, Led};
+use crate::leading::{Halt, LedPartition};
 use crate::machine;
 use vltava_log::Log;
 use vltava_log::kept::{KEPT_MS, Kind};
@@ -27,23 +27,31 @@ pub(super) struct Cut {
 }
 
 impl Cut {
-    /// The truncation that keeps only the part `keep` of `log`, from the offset `keep_from` on. `is_alone`: see
-    /// [`is_alone`].
-    pub(super) fn of(log: &Log, keep: Point, keep_from: Option<Offset>, is_alone: bool) -> Self {
+    /// The truncation that keeps only the part `keep` of `log`, from the offset `keep_from` on.
+    /// `is_alone` says whether the partition has only one replica.
+    pub(super) fn keeping(
+        log: &Log,
+        keep: Point,
+        keep_from: Option<Offset>,
+        is_alone: bool,
+    ) -> Self {
         let start = log.log_start_offset();
         let end = log.log_end_offset();
         let mut tail = machine::cut_point(&log.view().epochs(), end, keep);
-        // If a removed record is in a closed segment, the cleaner may have dropped an earlier value of its key, which
-        // is still the latest at the source. Other replicas roll their segments at other offsets.
+
+        // If a removed record is in a closed segment, the cleaner may have dropped an earlier value
+        // of its key, which is still the latest at the source. So the whole log must be copied
+        // again. Other replicas roll their segments at other offsets, so with them any removal
+        // counts.
         let active = log.view().segments().last().map_or(start, |segment| segment.base_offset());
         if log.settings().compact && tail < end && (tail < active || !is_alone) {
             tail = 0;
         }
-        Self::at(log, keep_from.unwrap_or(start), tail)
+        Self::between(log, keep_from.unwrap_or(start), tail)
     }
 
     /// The truncation that keeps the offsets from `head` to `tail`.
-    pub(super) fn at(log: &Log, head: Offset, tail: Offset) -> Self {
+    pub(super) fn between(log: &Log, head: Offset, tail: Offset) -> Self {
         let start = log.log_start_offset();
         let end = log.log_end_offset();
         // The first records of a tiered log may be only in the object store, of which there is no backup.
@@ -56,29 +64,41 @@ impl Cut {
 
 /// Whether a partition has only one replica.
 pub(super) fn is_alone(image: &Image, id: TopicIdPartition) -> bool {
-    image.topics.partition_by_id(id.topic_id, id.partition).is_some_and(|it| it.replicas.len() == 1)
+    image
+        .topics
+        .partition_by_id(id.topic_id, id.partition)
+        .is_some_and(|partition| partition.replicas.len() == 1)
 }
 
-/// Fails unless all records from the offset `tail` on are only on the disks. It also holds once all replicas have been
-/// truncated, so no former leader can finish an upload of such records unnoticed.
-pub(super) fn check_uploads(context: &Context, led: &Led, tail: Offset) -> Result<(), Halt> {
+/// Checks that no record from the offset `tail` on is in tiered storage, where nothing is
+/// truncated. The partition fails if one is, and waits while an upload is unfinished.
+///
+/// The check is repeated once all replicas have been truncated, so no former leader can finish an
+/// upload of such records unnoticed.
+pub(super) fn check_uploads(
+    context: &Context,
+    led: &LedPartition,
+    tail: Offset,
+) -> Result<(), Halt> {
     let Some(tier) = context.partitions.tier() else { return Ok(()) };
     let waits = || {
         Halt::Problem("Waiting until it is known which records are in tiered storage.".to_owned())
     };
-    let copies = match tier.copies(&led.replica.id) {
-        _ if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") => return Ok(()),
-        copies => copies.ok_or_else(waits)?,
-    };
-    let last = |state| {
+    let copies = tier.copies(&led.replica.id);
+    if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") {
+        return Ok(());
+    }
+    let copies = copies.ok_or_else(waits)?;
+
+    let last_affected_offset = |state| {
         copies
             .iter()
-            .filter(|it| it.state == state)
-            .map(|it| it.end_offset)
+            .filter(|copy| copy.state == state)
+            .map(|copy| copy.end_offset)
             .max()
-            .filter(|it| *it >= tail)
+            .filter(|end| *end >= tail)
     };
-    match (last(RemoteSegmentState::Finished), last(RemoteSegmentState::Started)) {
+    match (last_affected_offset(RemoteSegmentState::Finished), last_affected_offset(RemoteSegmentState::Started)) {
         (Some(end), _) => Err(led.fail(format!(
             "It would be cut at offset {tail}, but its records up to {end} are in tiered storage, where nothing is \
              cut. --stop --now keeps all, and a link with a prefix can mirror the source under another name."
@@ -90,11 +110,12 @@ pub(super) fn check_uploads(context: &Context, led: &Led, tail: Offset) -> Resul
 
 /// Backs up the records that `cut` removes, and deletes those at the log's head. The caller may truncate the tail only
 /// if this succeeds.
-pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), Halt> {
+pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Result<(), Halt> {
     // The backup may exist already, if truncating the tail failed after it.
     if cut.loss.total() == 0 || led.progress.lock().begun == Some(cut) {
         return Ok(());
     }
+
     let broker = context.node_id;
     let now = context.partitions.deletions().stamp(&context.clock);
     let logs = context.logs.clone();
@@ -104,6 +125,7 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
                 "Waiting until enough replicas have the partition's records.".into(),
             ));
         }
+
         let folder = log.keep_outside(cut.head, cut.tail, Kind::Mirror, now).map_err(|error| {
             Halt::Problem(format!(
                 "Nothing is truncated until the records can be backed up: {error}"
@@ -112,10 +134,11 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
         if let Some(logs) = logs {
             logs.note_folders(led.replica.log_dir(), &led.replica.name);
         }
+
         log.delete_records(cut.head)?;
         let mut progress = led.progress.lock();
         progress.cut += cut.loss.total();
-        progress.begun = Some(Cut::at(log, cut.head, cut.tail));
+        progress.begun = Some(Cut::between(log, cut.head, cut.tail));
         if let Some(path) = folder.map(|folder| folder.display().to_string()) {
             tracing::warn!(partition = %led.replica.name, start = cut.head, end = cut.tail, %path,
                 "the mirror truncates records, and keeps a backup of them for a day");
@@ -155,7 +178,7 @@ mod tests {
             batch.append(0, Some(b"k"), Some(b"a"));
             log.append_as_follower(&batch.build(), 4, 0).unwrap();
         }
-        let loss = Cut::of(&log, Point { offset, epoch: 4 }, keep_from, is_alone).loss;
+        let loss = Cut::keeping(&log, Point { offset, epoch: 4 }, keep_from, is_alone).loss;
         (loss.head, loss.tail, loss.is_whole)
     }
 

@@ -9,9 +9,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::actor::watch_over;
+use crate::actor::join_next_task;
 use crate::fetching::{self, Job, Shared};
-use crate::leading::{self, Halt, Led};
+use crate::leading::{self, Halt, LedPartition};
 use crate::source::{self, Missing};
 use crate::stale_epochs;
 use vltava_client::{Cluster, Security};
@@ -23,22 +23,24 @@ use vltava_protocol::wire::messages::metadata::MetadataResponse;
 use vltava_replicas::replication::quota::ReplicationQuota;
 use vltava_requests::api::context::Context;
 
-/// The minimum interval between metadata requests to the source, and the backoff after a failed one.
-const METADATA_INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+/// The minimum interval between metadata requests to the source.
+const METADATA_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The backoff after a metadata request that has failed, or has not found a partition's leader.
+const METADATA_BACKOFF: Duration = Duration::from_secs(1);
 /// The interval between checks whether the link's certificate files have changed.
 const SETTINGS_PAUSE: Duration = Duration::from_secs(5);
 /// The longest refresh interval, so that a deadline cannot overflow the clock.
 const REFRESH_MS_MAX: i64 = 86_400_000;
 
 /// The partitions of `link` that are to be fetched.
-fn wanted(context: &Context, link: &Link) -> Vec<Led> {
-    let mut all = leading::led(context, &context.image(), |mirror| {
+fn partitions_to_fetch(context: &Context, link: &Link) -> Vec<LedPartition> {
+    let mut partitions = leading::led_partitions(context, &context.image(), |mirror| {
         mirror.link == link.name && matches!(mirror.phase, Phase::Mirroring | Phase::Draining)
     });
-    all.retain(|led| {
+    partitions.retain(|led| {
         led.stored.keep.is_none() && led.stored.failure.is_none() && led.stored.stop.is_none()
     });
-    all
+    partitions
 }
 
 /// The interval between refreshes of the source's metadata.
@@ -46,13 +48,15 @@ pub(super) fn refresh_interval(link: &Link) -> Duration {
     Duration::from_millis(link.number(REFRESH_MS).min(REFRESH_MS_MAX).unsigned_abs())
 }
 
+/// Loads the link's connection settings, and retries until that succeeds. Meanwhile its partitions
+/// show the problem.
 async fn load_settings(context: &Context, link: &Link) -> vltava_client::Settings {
     loop {
         match source::settings(context, link).await {
             Ok(settings) => return settings,
             Err(why) => {
-                for led in wanted(context, link) {
-                    led.note(Halt::Problem(why.clone()), &mut Vec::new());
+                for led in partitions_to_fetch(context, link) {
+                    led.record_halt(Halt::Problem(why.clone()), &mut Vec::new());
                 }
             }
         }
@@ -66,23 +70,23 @@ async fn watch_files(link: &Link, security: Security) -> Infallible {
     if !link.protocol().ends_with("SSL") {
         return std::future::pending().await;
     }
-    let mut known = None;
+    let mut last_failure = None;
     loop {
         sleep(SETTINGS_PAUSE).await;
         let shared = security.clone();
         let read = vltava_runtime::blocking::spawn_blocking(move || shared.reload()).await;
         let failure = read.ok().and_then(Result::err);
         if let Some(why) = failure.as_ref()
-            && failure != known
+            && failure != last_failure
         {
             tracing::warn!(link = %link.name, %why, "cannot reload a mirror's certificates; the old ones stay in use");
         }
-        known = failure;
+        last_failure = failure;
     }
 }
 
 /// The source's metadata.
-struct View {
+struct SourceMetadata {
     source: Cluster,
     /// The source's last Metadata response, with its topics and partitions sorted.
     metadata: MetadataResponse,
@@ -94,28 +98,34 @@ struct View {
     due_at: Instant,
 }
 
-impl View {
-    /// Refreshes the metadata if that is due, or if the set of topics has changed.
-    async fn refresh(&mut self, all: &[Led], interval: Duration) {
-        let topic = |led: &Led| (led.source_name().to_owned(), led.mirror.source_topic);
-        let topics: BTreeSet<_> = all.iter().map(topic).collect();
+impl SourceMetadata {
+    /// Refreshes the metadata of the topics of `partitions` if that is due, or if there is a new
+    /// topic.
+    async fn refresh(&mut self, partitions: &[LedPartition], interval: Duration) {
+        let topics: BTreeSet<_> = partitions
+            .iter()
+            .map(|led| (led.source_name().to_owned(), led.mirror.source_topic))
+            .collect();
         let is_covered = topics.is_subset(&self.topics);
         if is_covered && Instant::now() < self.due_at {
             return;
         }
-        let names: BTreeSet<_> = topics.iter().map(|(name, _)| name.clone()).collect();
-        let names: Vec<_> = names.into_iter().collect();
+
+        let unique_names: BTreeSet<_> = topics.iter().map(|(name, _)| name.clone()).collect();
+        let names: Vec<_> = unique_names.into_iter().collect();
         if names.is_empty() {
             self.topics = topics;
             self.due_at = Instant::now() + interval;
             return;
         }
+
         let answer = self.source.metadata(Some(&names), false).await;
-        let pause = if answer.is_ok() { interval } else { METADATA_INTERVALS[1] };
+        let pause = if answer.is_ok() { interval } else { METADATA_BACKOFF };
         match answer {
             Ok(mut metadata) => {
                 Box::pin(stale_epochs::correct(&mut self.source, &mut metadata)).await;
-                metadata.topics.sort_by(|one, other| one.name.cmp(&other.name));
+                // Sorted, so that `find_leader` can use a binary search.
+                metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
                 for topic in &mut metadata.topics {
                     topic.partitions.sort_by_key(|partition| partition.partition_index);
                 }
@@ -131,43 +141,48 @@ impl View {
                 }
             }
         }
+
         self.asked_at = Instant::now();
         self.due_at = self.asked_at + pause;
         self.topics = topics;
     }
 
-    /// Schedules an early refresh of the metadata.
-    fn doubt(&mut self, pause: Duration) {
+    /// Schedules a refresh of the metadata `pause` after the last one, unless it is due earlier.
+    fn refresh_soon(&mut self, pause: Duration) {
         self.due_at = self.due_at.min(self.asked_at + pause);
     }
 
-    /// The address of the partition's leader at the source, and the work for its fetcher.
-    fn place(&self, led: &Led) -> Result<(String, Job), Halt> {
+    /// Finds the address of the partition's leader at the source, and builds the job for its
+    /// fetcher.
+    fn find_leader(&self, led: &LedPartition) -> Result<(String, Job), Halt> {
         // If the last refresh failed, that error is the real cause, not the stale metadata.
         let problem = |why: String| Halt::Problem(self.failure.clone().unwrap_or(why));
         let metadata = &self.metadata;
         let name = led.source_name();
-        let at = metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(name)));
-        let topic = at.ok().and_then(|at| metadata.topics.get(at));
+        let index =
+            metadata.topics.binary_search_by(|topic| topic.name.as_deref().cmp(&Some(name)));
+        let topic = index.ok().and_then(|index| metadata.topics.get(index));
         let topic = match source::identify(metadata, topic, name, &led.mirror) {
             Ok(topic) => topic,
             Err(Missing::Transient(why)) => return Err(problem(why)),
             Err(Missing::Permanent(why)) => return Err(led.fail(why)),
         };
+
         let leaderless = || problem("The partition has no leader at the source.".to_owned());
-        let at = topic
+        let index = topic
             .partitions
-            .binary_search_by_key(&led.replica.id.partition, |it| it.partition_index);
-        let partition = at
+            .binary_search_by_key(&led.replica.id.partition, |partition| partition.partition_index);
+        let partition = index
             .ok()
-            .and_then(|at| topic.partitions.get(at))
-            .filter(|it| it.leader_epoch >= 0)
+            .and_then(|index| topic.partitions.get(index))
+            .filter(|partition| partition.leader_epoch >= 0)
             .ok_or_else(leaderless)?;
         let broker = metadata
             .brokers
             .iter()
             .find(|broker| broker.node_id == partition.leader_id)
             .ok_or_else(leaderless)?;
+
         let source_topic = topic.topic_id;
         let source_epoch = partition.leader_epoch;
         let job = Job { led: led.clone(), source_topic, source_epoch };
@@ -175,8 +190,10 @@ impl View {
     }
 }
 
+/// The running fetchers by their source broker's address, each with the channel for its jobs.
 type Fetchers = BTreeMap<String, (watch::Sender<Vec<Job>>, AbortHandle)>;
 
+/// The task of a link that runs its fetchers, and reloads its certificates.
 pub(super) async fn run(context: Arc<Context>, link: Link) {
     let settings = load_settings(&context, &link).await;
     let security = settings.route.security.clone();
@@ -187,6 +204,8 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     }
 }
 
+/// Assigns the link's partitions to one fetcher for each source broker. The assignment is repeated
+/// whenever the metadata of either cluster may have changed.
 async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::Settings) {
     let mut shown = context.shown.subscribe();
     let interval = refresh_interval(link);
@@ -194,44 +213,51 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
     let now = Instant::now();
     let metadata = MetadataResponse::default();
     let topics = BTreeSet::new();
-    let mut view = View { source, metadata, failure: None, topics, asked_at: now, due_at: now };
+    let mut view =
+        SourceMetadata { source, metadata, failure: None, topics, asked_at: now, due_at: now };
+
     let shared = Arc::new(Shared {
         context: context.clone(),
         link: link.name.clone(),
         settings,
-        doubt: Notify::new(),
+        leaders_in_doubt: Notify::new(),
         quota: ReplicationQuota::default(),
         rate: link.number(THROTTLE),
         copies_tags: link.filter("topic.properties").matches(MASKED_TAGS),
     });
+
     let mut fetchers = Fetchers::new();
     let mut tasks = JoinSet::new();
     loop {
-        let all = wanted(&context, link);
-        view.refresh(&all, interval).await;
+        let partitions = partitions_to_fetch(&context, link);
+        view.refresh(&partitions, interval).await;
         let mut jobs = BTreeMap::<String, Vec<Job>>::new();
         let mut reports = Vec::new();
-        for led in &all {
-            match view.place(led) {
+        for led in &partitions {
+            match view.find_leader(led) {
                 Ok((address, job)) => jobs.entry(address).or_default().push(job),
                 Err(halt) => {
-                    led.note(halt, &mut reports);
-                    view.doubt(METADATA_INTERVALS[1]);
+                    led.record_halt(halt, &mut reports);
+                    view.refresh_soon(METADATA_BACKOFF);
                 }
             }
         }
+
         assign(&shared, jobs, &mut fetchers, &mut tasks);
-        leading::send(&context, reports).await;
+        leading::send_reports(&context, reports).await;
+
         tokio::select! {
             biased;
-            () = watch_over(&mut tasks) => {}
-            () = shared.doubt.notified() => view.doubt(METADATA_INTERVALS[0]),
+            () = join_next_task(&mut tasks) => {}
+            () = shared.leaders_in_doubt.notified() => view.refresh_soon(METADATA_INTERVAL_MIN),
             changed = shown.changed() => if changed.is_err() { return },
             () = sleep_until(view.due_at) => {}
         }
     }
 }
 
+/// Passes the `jobs` for each source address to its fetcher. Starts missing fetchers, and aborts
+/// those without jobs.
 fn assign(
     shared: &Arc<Shared>,
     jobs: BTreeMap<String, Vec<Job>>,
@@ -239,18 +265,19 @@ fn assign(
     tasks: &mut JoinSet<()>,
 ) {
     fetchers.retain(|address, (_, task)| {
-        let stays = jobs.contains_key(address);
-        if !stays {
+        let has_jobs = jobs.contains_key(address);
+        if !has_jobs {
             task.abort();
         }
-        stays
+        has_jobs
     });
+
     for (address, jobs) in jobs {
         if let Some((sender, _)) = fetchers.get(&address) {
-            sender.send_if_modified(|known| {
-                let is_same = known.len() == jobs.len()
-                    && known.iter().zip(&jobs).all(|(known, job)| known.is_same(job));
-                *known = jobs;
+            sender.send_if_modified(|current| {
+                let is_same = current.len() == jobs.len()
+                    && current.iter().zip(&jobs).all(|(current, job)| current.is_same(job));
+                *current = jobs;
                 !is_same
             });
         } else {

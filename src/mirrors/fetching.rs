@@ -16,7 +16,7 @@ use crate::asking::check;
 use crate::checking::OFFSETS;
 use crate::comparing;
 use crate::copying::append;
-use crate::leading::{self, Halt, Led};
+use crate::leading::{self, Halt, LedPartition};
 use crate::masked;
 use crate::starts::{Policies, Start};
 use crate::stopping;
@@ -66,7 +66,7 @@ pub(super) struct Shared {
     pub(super) link: String,
     pub(super) settings: vltava_client::Settings,
     /// Signals that the source's leaders may have changed.
-    pub(super) doubt: Notify,
+    pub(super) leaders_in_doubt: Notify,
     pub(super) quota: ReplicationQuota,
     /// The link's throttle in bytes per second; `i64::MAX` for no limit.
     pub(super) rate: i64,
@@ -77,7 +77,7 @@ pub(super) struct Shared {
 /// A partition, with its state in the source's metadata.
 #[derive(Clone)]
 pub(super) struct Job {
-    pub(super) led: Led,
+    pub(super) led: LedPartition,
     pub(super) source_topic: TopicId,
     pub(super) source_epoch: LeaderEpoch,
 }
@@ -89,6 +89,7 @@ impl Job {
     }
 }
 
+/// The fetch state of one partition.
 struct Slot {
     job: Job,
     /// The next offset to fetch; none until the log is compared with the source's.
@@ -97,16 +98,36 @@ struct Slot {
     source_end: Option<Offset>,
     start: Start,
     guard: Guard,
+    /// The log is not compared again before this time.
     retry_at: Instant,
+    /// When the source last sent records.
     records_at: Instant,
 }
 
 /// Records that may be appended.
 struct Received {
-    led: Led,
-    /// The fetch offset of the records, and the source's high watermark.
-    offsets: (Offset, Offset),
+    led: LedPartition,
+    /// The offset at which the records were fetched.
+    fetch_offset: Offset,
+    /// The source's high watermark.
+    source_end: Offset,
     records: Bytes,
+}
+
+impl Received {
+    /// Appends the records in the partition's actor. Returns the new end of the log.
+    async fn append(&self, now: Millis) -> Result<Offset, Halt> {
+        let Self { fetch_offset, source_end, .. } = *self;
+        let records = self.records.clone();
+        let work = move |led: &LedPartition, log: &mut Log| {
+            append(led, log, fetch_offset, source_end, &records, now)
+        };
+        let appended =
+            self.led.replica.device().unless_stuck(self.led.with_log_for_append(work)).await;
+        appended.unwrap_or_else(|_| {
+            Err(Halt::Problem("The partition's disk does not respond.".to_owned()))
+        })
+    }
 }
 
 struct Fetcher {
@@ -126,9 +147,12 @@ struct Fetcher {
     version: i16,
     /// The number of full (not incremental) Fetch requests so far, used to rotate the order of partitions.
     turn: usize,
+    /// The reports that wait to be sent to the controller.
     reports: Vec<AlterConfigsResource>,
 }
 
+/// The task of a fetcher: copies the partitions in `jobs` from the source broker at `address`, and
+/// connects again after each failure.
 pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::Receiver<Vec<Job>>) {
     let mut fetcher = Fetcher {
         shared: shared.clone(),
@@ -143,14 +167,17 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         turn: 0,
         reports: Vec::new(),
     };
+
     loop {
-        fetcher.adopt(&mut jobs);
+        fetcher.update_jobs(&mut jobs);
         let Err(error) = fetcher.serve(&address, &mut jobs).await else { continue };
+
         fetcher.session.failed(None);
         let ids: Vec<_> = fetcher.slots.keys().copied().collect();
         for id in ids {
             fetcher.halt(id, Halt::Problem(format!("Source broker {address}: {error}")));
         }
+
         let is_refusal = matches!(error, ClientError::Login(_) | ClientError::Tls(_));
         sleep(if is_refusal { LOGIN_PAUSE } else { PAUSE }).await;
         if is_refusal {
@@ -162,7 +189,9 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
 }
 
 impl Fetcher {
-    fn adopt(&mut self, jobs: &mut watch::Receiver<Vec<Job>>) {
+    /// Takes over the latest list of jobs. A partition whose job has changed starts again with a
+    /// log comparison.
+    fn update_jobs(&mut self, jobs: &mut watch::Receiver<Vec<Job>>) {
         let mut before = std::mem::take(&mut self.slots);
         let now = Instant::now();
         for job in jobs.borrow_and_update().iter() {
@@ -173,6 +202,8 @@ impl Fetcher {
                     job: job.clone(),
                     end: None,
                     source_end: None,
+                    // What is known of the source's log start holds for as long as its leader
+                    // stays.
                     start: other
                         .filter(|slot| slot.job.source_epoch == job.source_epoch)
                         .map_or_else(Start::default, |slot| slot.start),
@@ -183,11 +214,15 @@ impl Fetcher {
             };
             self.slots.insert(id, slot);
         }
+
         self.changed.extend(self.asked.keys().chain(self.slots.keys()));
-        let each = || self.slots.iter().map(|(id, slot)| (&slot.job, id.topic_id));
-        self.by_id = each().map(|(job, ours)| (job.source_topic, ours)).collect_map();
-        self.by_name =
-            each().map(|(job, ours)| (job.led.source_name().to_owned(), ours)).collect_map();
+        self.by_id =
+            self.slots.iter().map(|(id, slot)| (slot.job.source_topic, id.topic_id)).collect_map();
+        self.by_name = self
+            .slots
+            .iter()
+            .map(|(id, slot)| (slot.job.led.source_name().to_owned(), id.topic_id))
+            .collect_map();
         self.sweep_at = now;
     }
 
@@ -195,16 +230,19 @@ impl Fetcher {
     fn halt(&mut self, id: TopicIdPartition, halt: Halt) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         if matches!(halt, Halt::Problem(_)) {
-            self.shared.doubt.notify_one();
+            self.shared.leaders_in_doubt.notify_one();
         }
         slot.end = None;
         slot.source_end = None;
         slot.retry_at = Instant::now() + PAUSE;
         self.changed.insert(id);
-        slot.job.led.note(halt, &mut self.reports);
+        slot.job.led.record_halt(halt, &mut self.reports);
     }
 
-    /// Fetches over one connection, until it fails or its login expires.
+    /// Connects to the source broker and fetches, until the connection fails or its login expires.
+    ///
+    /// Between fetches it periodically sweeps over all partitions: it compares the logs that are
+    /// not being fetched, follows deletions, and notes the progress.
     async fn serve(
         &mut self,
         address: &str,
@@ -213,6 +251,7 @@ impl Fetcher {
         let connection = Connection::open(address, self.shared.settings.clone()).await?;
         // Reads the cluster id on each connection: another cluster may have this address by now.
         let cluster = connection.ask(&MetadataRequest::default()).await?.cluster_id;
+
         self.session.failed(None);
         // Forces a new log comparison: the source broker may have restarted with other records in the same epoch.
         for slot in self.slots.values_mut() {
@@ -220,30 +259,34 @@ impl Fetcher {
             slot.source_end = None;
             slot.start = Start::default();
         }
+
         loop {
             if jobs.has_changed().unwrap_or(false) {
-                self.adopt(jobs);
+                self.update_jobs(jobs);
             }
-            let mut sweeps = Instant::now() >= self.sweep_at;
-            if sweeps {
+
+            let mut is_sweep = Instant::now() >= self.sweep_at;
+            if is_sweep {
                 self.sweep_at = Instant::now() + SWEEP_EACH * self.slots.len().min(10_000) as u32;
                 self.compare(&connection, cluster.as_deref()).await?;
                 self.report().await;
             }
+
             if self.slots.values().all(|slot| slot.end.is_none()) {
                 if timeout(PAUSE, jobs.changed()).await.is_ok() {
-                    self.adopt(jobs);
+                    self.update_jobs(jobs);
                 }
             } else {
                 let asked_at = self.shared.context.clock.now();
                 self.fetch(&connection).await?;
-                sweeps |= Instant::now() >= self.sweep_at;
-                if sweeps {
+                is_sweep |= Instant::now() >= self.sweep_at;
+                if is_sweep {
                     self.adopt_starts(&connection).await;
                     self.note_contact(&connection, asked_at).await;
                 }
                 self.report().await;
             }
+
             if !connection.is_open() || connection.is_late() {
                 sleep(PAUSE).await;
                 return Ok(());
@@ -252,7 +295,7 @@ impl Fetcher {
     }
 
     async fn report(&mut self) {
-        leading::send(&self.shared.context, std::mem::take(&mut self.reports)).await;
+        leading::send_reports(&self.shared.context, std::mem::take(&mut self.reports)).await;
     }
 
     /// Compares the logs that are not being fetched with the source's.
@@ -278,6 +321,7 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Starts to fetch a partition at `end`, after its log was compared with the source's.
     fn begin(&mut self, id: TopicIdPartition, end: Offset) {
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.end = Some(end);
@@ -290,10 +334,12 @@ impl Fetcher {
         }
     }
 
-    /// The next request of the session, and its version.
+    /// Builds the next Fetch request of the session, with the partitions whose offsets have
+    /// changed. Sets `self.version` to the version in which it must be sent.
     fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
         // With topic ids, a re-created topic is never mistaken for the old one.
-        let limit = if self.by_id.keys().next().is_some_and(TopicId::is_zero) { 12 } else { 13 };
+        let has_no_ids = self.by_id.keys().next().is_some_and(TopicId::is_zero);
+        let limit = if has_no_ids { 12 } else { 13 };
         let version = connection.version_up_to::<FetchRequest>(limit)?;
         if std::mem::replace(&mut self.version, version) != version {
             self.session.failed(None);
@@ -301,10 +347,11 @@ impl Fetcher {
         if self.session.is_full() {
             self.changed.extend(self.slots.keys());
         }
+
         let mut wanted = Vec::new();
-        let mut before = BTreeMap::new();
+        let mut asked_before = BTreeMap::new();
         for id in std::mem::take(&mut self.changed) {
-            before.extend(self.asked.remove_entry(&id));
+            asked_before.extend(self.asked.remove_entry(&id));
             let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
             self.asked.extend(fetched.map(|(job, _)| (id, job.source_topic)));
             let asked = fetched.map(|(job, fetch_offset)| Asked {
@@ -316,6 +363,7 @@ impl Fetcher {
             });
             wanted.push((id, asked));
         }
+
         let mut outline = self.session.next(wanted.into_iter());
         if outline.session_epoch == 0 {
             // Rotates the partitions. Without a session, the source fills its response in request order, and only the
@@ -324,14 +372,17 @@ impl Fetcher {
             outline.asked.rotate_left(first);
             self.turn = self.turn.wrapping_add(1);
         }
-        Ok(fetch_request(outline, &self.asked, &before))
+        Ok(fetch_request(outline, &self.asked, &asked_before))
     }
 
+    /// Sends one Fetch request and appends its records. Then pauses if there was no progress, or if
+    /// the link's throttle requires it.
     async fn fetch(&mut self, connection: &Connection) -> Result<(), ClientError> {
         let mut request = self.request(connection)?;
         // About one second of the throttle rate, so that a throttled link transfers evenly.
         request.max_bytes =
             i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
+
         let sent_at = Instant::now();
         let response = connection.send(&request, self.version).await?;
         if response.error_code != 0 {
@@ -339,26 +390,28 @@ impl Fetcher {
             return ClientError::check(response.error_code, None);
         }
         self.session.answered(response.session_id);
+
         let mut bytes = 0;
         let mut received = Vec::new();
         for topic in response.responses {
-            let ours = if self.version >= 13 {
+            let local_id = if self.version >= 13 {
                 self.by_id.get(&topic.topic_id)
             } else {
                 self.by_name.get(&topic.topic)
             };
-            let Some(&topic_id) = ours else { continue };
+            let Some(&topic_id) = local_id else { continue };
             for data in topic.partitions {
                 let id = TopicIdPartition { topic_id, partition: data.partition_index };
                 let size = data.records.as_ref().map_or(0, Bytes::len);
                 bytes += size;
-                match self.take(connection, id, data).await {
+                match self.check_partition(connection, id, data).await {
                     Ok(records) => received.extend(records),
                     Err(halt) if size > 0 => self.halt_with_records(id, halt),
                     Err(halt) => self.halt(id, halt),
                 }
             }
         }
+
         let has_moved = self.append_all(&received).await;
         if !has_moved {
             sleep_until(sent_at + IDLE_FETCH_MIN).await;
@@ -371,20 +424,24 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Handles the source's answer for one partition. Gives the records to append.
-    async fn take(
+    /// Checks the source's answer for one partition, and returns its records if there are any to
+    /// append.
+    async fn check_partition(
         &mut self,
         connection: &Connection,
         id: TopicIdPartition,
         data: PartitionData,
     ) -> Result<Option<Received>, Halt> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(None) };
-        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(None) };
+        let Some(end) = slot.end else { return Ok(None) };
+        let context = &self.shared.context;
+
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             let halt = slot.start.realign(context, connection, &slot.job, end).await;
-            return Err(halt.unwrap_or_else(|it| it));
+            return Err(halt.unwrap_or_else(|halt| halt));
         }
         check(data.error_code)?;
+
         let records = data.records.unwrap_or_default();
         let start = data.log_start_offset;
         let source_end = data.high_watermark;
@@ -393,6 +450,7 @@ impl Fetcher {
                 "The source reports an invalid log range, from {start} to {source_end}."
             )));
         }
+
         slot.job.led.progress.lock().source_end = Some(source_end);
         // Notes the source's log start offset before the append: on a full disk, only deleting records makes room.
         slot.start.see(start);
@@ -400,39 +458,34 @@ impl Fetcher {
             slot.source_end = Some(source_end);
             return Ok(None);
         }
+
         slot.records_at = Instant::now();
         if let Some(why) = context.tenants.refusal(&slot.job.led.replica, &records) {
             return Err(Halt::Problem(why));
         }
-        slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
+        slot.guard.check(context, connection, &slot.job.led, end, &records).await?;
         masked::check(&self.shared, &slot.job.led, end, &records).await?;
+
         slot.job.led.replica.traffic().mirrored(records.len());
-        Ok(Some(Received { led: slot.job.led.clone(), offsets: (end, source_end), records }))
+        Ok(Some(Received { led: slot.job.led.clone(), fetch_offset: end, source_end, records }))
     }
 
-    /// Has the partitions append their records, many at once. True if a log has grown.
+    /// Appends the received records to their logs, many partitions at once. Returns whether a log
+    /// has grown.
     async fn append_all(&mut self, received: &[Received]) -> bool {
         let now = self.shared.context.clock.now();
         let mut has_moved = false;
-        for some in received.chunks(APPENDS_MAX) {
-            let appends = some.iter().map(async |one| {
-                let offsets = one.offsets;
-                let records = one.records.clone();
-                let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
-                let appended = one.led.replica.device().unless_stuck(one.led.appending(work)).await;
-                appended.unwrap_or_else(|_| {
-                    Err(Halt::Problem("The partition's disk does not respond.".to_owned()))
-                })
-            });
-            for (one, appended) in some.iter().zip(together(appends).await) {
-                let id = one.led.replica.id;
+        for chunk in received.chunks(APPENDS_MAX) {
+            let results = together(chunk.iter().map(|received| received.append(now))).await;
+            for (received, appended) in chunk.iter().zip(results) {
+                let id = received.led.replica.id;
                 // A source may list a partition twice, and the other entry may have halted it.
                 let slot = self.slots.get_mut(&id).filter(|slot| slot.end.is_some());
                 match (appended, slot) {
                     (Ok(end), Some(slot)) => {
-                        has_moved |= end != one.offsets.0;
+                        has_moved |= end != received.fetch_offset;
                         slot.end = Some(end);
-                        slot.source_end = Some(one.offsets.1);
+                        slot.source_end = Some(received.source_end);
                         self.changed.insert(id);
                     }
                     (Ok(_), None) => {}
@@ -443,6 +496,7 @@ impl Fetcher {
         has_moved
     }
 
+    /// Like `halt`, with a longer backoff, because each attempt fetches the records again.
     fn halt_with_records(&mut self, id: TopicIdPartition, halt: Halt) {
         self.halt(id, halt);
         if let Some(slot) = self.slots.get_mut(&id) {
@@ -456,26 +510,32 @@ impl Fetcher {
         if self.shared.context.partitions.deletions().is_paused() {
             return;
         }
+
         let mut policies = Policies::default();
         let mut halts = Vec::new();
-        for (id, slot) in self.slots.iter_mut().filter(|it| it.1.start.is_due(&it.1.job.led)) {
+        for (id, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.start.is_due(&slot.job.led))
+        {
             let context = &self.shared.context;
             let adopted = slot.start.adopt(context, connection, &slot.job.led, &mut policies).await;
             halts.extend(adopted.err().map(|halt| (*id, halt)));
         }
-        halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
+        for (id, halt) in halts {
+            self.halt(id, halt);
+        }
     }
 
-    /// Records that the source has answered a fetch sent at `asked_at`, also for the unchanged partitions, and reports
-    /// the idle ones as ready to stop.
+    /// Notes that the source has answered a fetch sent at `asked_at`, which also speaks for the
+    /// partitions that it left out as unchanged. Then checks whether each partition is ready for a
+    /// graceful stop or for a switch, if one is under way.
     async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
         let now = self.shared.context.clock.now();
         let mut halts = Vec::new();
         let switch =
-            switches::all(&self.shared.context.image()).map(|(_, switch)| switch).find(|it| {
-                it.link == self.shared.link
-                    && matches!(it.stage, Stage::Awaiting | Stage::Opening | Stage::Serving)
+            switches::all(&self.shared.context.image()).map(|(_, switch)| switch).find(|switch| {
+                switch.link == self.shared.link
+                    && matches!(switch.stage, Stage::Awaiting | Stage::Opening | Stage::Serving)
             });
+
         for (id, slot) in &mut self.slots {
             let (Some(end), Some(source_end)) = (slot.end, slot.source_end) else { continue };
             let led = &slot.job.led;
@@ -487,12 +547,18 @@ impl Fetcher {
                     progress.last_caught_up_at = now;
                 }
             }
+
             let is_draining = led.mirror.phase == Phase::Draining;
             if slot.guard.note(led, source_end, asked_at) {
-                halts.push((*id, led.raise(0)));
+                halts.push((*id, led.request_new_epoch(0)));
             } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
-                match stopping::offer(&self.shared.context, connection, (&slot.job, &slot.start))
-                    .await
+                match stopping::check_for_stop(
+                    &self.shared.context,
+                    connection,
+                    &slot.job,
+                    &slot.start,
+                )
+                .await
                 {
                     Ok(text) => slot.job.led.progress.lock().problem = Some(text.to_owned()),
                     Err(halt) => halts.push((*id, halt)),
@@ -501,13 +567,17 @@ impl Fetcher {
                 let checked = stopping::check_for_switch(
                     &self.shared.context,
                     connection,
-                    (&slot.job, &slot.start),
+                    &slot.job,
+                    &slot.start,
                     switch,
                 );
                 halts.extend(checked.await.err().map(|halt| (*id, halt)));
             }
         }
-        halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
+
+        for (id, halt) in halts {
+            self.halt(id, halt);
+        }
     }
 }
 
@@ -537,19 +607,20 @@ fn fetch_request(
             });
         }
     }
-    let forgotten = |(id, topic): (TopicIdPartition, Arc<str>)| ForgottenTopic {
+
+    let forgotten = outline.forgotten.into_iter().map(|(id, topic)| ForgottenTopic {
         topic: topic.to_string(),
         topic_id: former_ids.get(&id).copied().unwrap_or_default(),
         partitions: vec![id.partition],
         ..Default::default()
-    };
+    });
     FetchRequest {
         max_wait_ms: WAIT_MS,
         min_bytes: 1,
         session_id: outline.session_id,
         session_epoch: outline.session_epoch,
         topics,
-        forgotten_topics_data: outline.forgotten.into_iter().map(forgotten).collect(),
+        forgotten_topics_data: forgotten.collect(),
         ..Default::default()
     }
 }

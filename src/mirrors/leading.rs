@@ -22,7 +22,7 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_requests::api::context::Context;
 
 /// The timeout for sending reports to the controller.
-const REPORT_MAX: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most reports in one request.
 const REPORTS_MAX: usize = 100;
 
@@ -49,7 +49,7 @@ impl From<Error> for Halt {
 
 /// A mirrored partition that this broker leads. All fields come from the same metadata image.
 #[derive(Clone)]
-pub(super) struct Led {
+pub(super) struct LedPartition {
     pub(super) replica: Arc<Replica>,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) mirror: Arc<Mirror>,
@@ -57,36 +57,41 @@ pub(super) struct Led {
     pub(super) progress: Arc<Mutex<Progress>>,
 }
 
-/// The partitions that this broker leads, of the topics that are not stopped and that `is_wanted` picks.
-pub(super) fn led(
+/// Lists the mirrored partitions that this broker leads, in topics that are not stopped and whose
+/// mirror `is_wanted` accepts.
+pub(super) fn led_partitions(
     context: &Context,
     image: &Image,
     is_wanted: impl Fn(&Mirror) -> bool,
-) -> Vec<Led> {
-    let mut found = Vec::new();
+) -> Vec<LedPartition> {
+    let mut partitions = Vec::new();
     for (topic, mirror) in mirrors::mirrors(image) {
         if mirror.phase == Phase::Stopped || !is_wanted(&mirror) {
             continue;
         }
         let mirror = Arc::new(mirror);
-        for (id, partition) in topic.registrations().filter(|(_, it)| it.leader == context.node_id)
+        for (id, partition) in
+            topic.registrations().filter(|(_, partition)| partition.leader == context.node_id)
         {
             let Some(replica) = context.partitions.get(&id) else { continue };
-            let new = || Progress { last_caught_up_at: context.clock.now(), ..Progress::default() };
-            let mut all = Mirrors::of(context).progress.lock();
-            found.push(Led {
+            let mut all_progress = Mirrors::of(context).progress.lock();
+            partitions.push(LedPartition {
                 replica,
                 leader_epoch: partition.leader_epoch,
                 mirror: mirror.clone(),
                 stored: Arc::new(mirrors::stored(image, id.topic_id, id.partition)),
-                progress: all.entry(id).or_insert_with(|| Arc::new(Mutex::new(new()))).clone(),
+                progress: all_progress.entry(id).or_insert_with(|| new_progress(context)).clone(),
             });
         }
     }
-    found
+    partitions
 }
 
-impl Led {
+fn new_progress(context: &Context) -> Arc<Mutex<Progress>> {
+    Arc::new(Mutex::new(Progress { last_caught_up_at: context.clock.now(), ..Progress::default() }))
+}
+
+impl LedPartition {
     /// Whether `other` has the same state, so that work planned for it is still valid.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.replica, &other.replica)
@@ -101,12 +106,12 @@ impl Led {
         self.mirror.name_at_source(&self.replica.name.topic)
     }
 
-    /// Asks for a new leader epoch, of at least `epoch_min`.
-    pub(super) fn raise(&self, epoch_min: LeaderEpoch) -> Halt {
+    /// Builds the report that asks the controller for a new leader epoch, of at least `epoch_min`.
+    pub(super) fn request_new_epoch(&self, epoch_min: LeaderEpoch) -> Halt {
         Halt::Report(Box::new(Stored::clone(&self.stored)), epoch_min)
     }
 
-    /// Marks the partition as failed until an operator recovers it.
+    /// Builds the report that marks the partition as failed, until an operator recovers it.
     pub(super) fn fail(&self, why: String) -> Halt {
         tracing::error!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror has failed");
         Halt::Report(Box::new(Stored { failure: Some(why), ..Stored::clone(&self.stored) }), 0)
@@ -119,39 +124,48 @@ impl Led {
 
     /// Reports that the partition can continue only if it is truncated to `keep`. The partition is marked as failed,
     /// unless the link allows the truncation.
-    pub(super) fn must_cut(&self, keep: Point, why: &str, is_allowed: bool) -> Halt {
+    pub(super) fn require_truncation(&self, keep: Point, why: &str, is_allowed: bool) -> Halt {
         let stored = Stored::clone(&self.stored);
         if is_allowed {
             tracing::warn!(partition = %self.replica.name, %why, "the source has lost records, and the mirror truncates its log to match");
             return Halt::Report(Box::new(Stored { keep: Some(keep), may_cut: true, ..stored }), 0);
         }
-        let way = match keep.offset {
+
+        let effect = match keep.offset {
             0 => "copies the partition again".to_owned(),
             offset => format!("cuts the records from offset {offset} on"),
         };
-        let why = format!("{why} --recover --truncate {way}; --stop --now keeps all.");
+        let why = format!("{why} --recover --truncate {effect}; --stop --now keeps all.");
         tracing::error!(partition = %self.replica.name, %why, "the mirror has failed");
         Halt::Report(Box::new(Stored { failure: Some(why), proposed: Some(keep), ..stored }), 0)
     }
 
-    /// Reports that the partition stops at the current end of `log`.
+    /// Builds the report that the partition stops at the current end of `log`, with the open
+    /// transactions that will be aborted.
     pub(super) fn stop(&self, log: &Log) -> Halt {
         // A stop report raises the leader epoch. A later leader keeps the first report's `own_epoch`, since abort
         // markers may carry that epoch already.
-        let known = self.stored.stop.as_ref();
-        let own_epoch = known.map_or(self.leader_epoch.saturating_add(1), |stop| stop.own_epoch);
+        let earlier = self.stored.stop.as_ref();
+        let own_epoch = earlier.map_or(self.leader_epoch.saturating_add(1), |stop| stop.own_epoch);
         let at =
             crate::machine::mirrored_end(&log.view().epochs(), log.log_end_offset(), own_epoch);
-        let open = log.active_producers().filter_map(|(id, it)| Some((id, it.txn_first_offset?)));
+
+        let open = log
+            .active_producers()
+            .filter_map(|(id, producer)| Some((id, producer.txn_first_offset?)));
         let mut aborted: Vec<_> = open.collect();
         aborted.sort_unstable_by_key(|(_, first)| *first);
         let aborted_count = aborted.len();
         aborted.truncate(ABORTED_LISTED_MAX);
-        let source_end = self.progress.lock().source_end.max(known.and_then(|it| it.source_end));
+
+        let source_end =
+            self.progress.lock().source_end.max(earlier.and_then(|stop| stop.source_end));
         let stop = Stop { at, own_epoch, source_end, aborted, aborted_count, is_sealed: false };
         Halt::Report(Box::new(Stored { stop: Some(stop), ..Stored::clone(&self.stored) }), 0)
     }
 
+    /// Checks that this broker still leads the mirrored partition in the planned epoch, and has not
+    /// truncated its log in that epoch.
     fn check(&self, log: &Log) -> Result<(), Halt> {
         // The replica may not have applied the latest metadata image yet, and still accept produce requests.
         let is_mirrored = self.replica.settings().is_mirrored;
@@ -159,7 +173,7 @@ impl Led {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
         let is_cut = self.progress.lock().cut_in == Some(self.leader_epoch);
-        if is_cut { Err(self.raise(0)) } else { Ok(()) }
+        if is_cut { Err(self.request_new_epoch(0)) } else { Ok(()) }
     }
 
     /// Calls `work` in the partition's actor, if the leader epoch is still the same.
@@ -182,7 +196,7 @@ impl Led {
     }
 
     /// Like `with_log`, for work that appends. It waits for the disk only if the topic's settings require flushes.
-    pub(super) async fn appending<T: Send + 'static>(
+    pub(super) async fn with_log_for_append<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
     ) -> Result<T, Halt> {
@@ -205,11 +219,12 @@ impl Led {
             }
             Ok(())
         });
-        moving.await.err().unwrap_or_else(|| self.raise(0))
+        moving.await.err().unwrap_or_else(|| self.request_new_epoch(0))
     }
 
-    /// Records a halt: notes a problem in the partition's progress, or adds a controller report to `reports`.
-    pub(super) fn note(&self, halt: Halt, reports: &mut Vec<AlterConfigsResource>) {
+    /// Handles a halt: shows a problem in the partition's progress, or adds a report for the
+    /// controller to `reports`. The report also carries the progress that the next leader needs.
+    pub(super) fn record_halt(&self, halt: Halt, reports: &mut Vec<AlterConfigsResource>) {
         self.progress.lock().checked_for = None;
         match halt {
             Halt::Problem(why) => {
@@ -226,6 +241,7 @@ impl Led {
                 }
                 stored.masked_from = stored.masked_from.or(progress.masked_from);
                 stored.aside = progress.aside.clone().or(stored.aside.take());
+
                 let name = format!("{}:{}", self.replica.id.topic_id, self.replica.id.partition);
                 let entries = [
                     ("leader.epoch", Some(self.leader_epoch.to_string())),
@@ -248,30 +264,36 @@ fn move_end(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
 
 /// Sends reports to the controller, without retries. Their effect arrives with the metadata; if it does not, they are
 /// made again.
-pub(super) async fn send(context: &Context, reports: Vec<AlterConfigsResource>) {
+pub(super) async fn send_reports(context: &Context, reports: Vec<AlterConfigsResource>) {
     send_for_refusals(context, reports).await;
 }
 
-/// Like `send`, but returns the name of each refused report, with the reason.
+/// Like `send_reports`, but returns the name of each refused report, with the reason.
 pub(super) async fn send_for_refusals(
     context: &Context,
     reports: Vec<AlterConfigsResource>,
 ) -> Vec<(String, String)> {
     let mut refusals = Vec::new();
-    for some in reports.chunks(REPORTS_MAX) {
-        let request = alter_request(some.to_vec());
-        let sent = tokio::time::timeout(REPORT_MAX, context.controller.send(request)).await;
+    for chunk in reports.chunks(REPORTS_MAX) {
+        let request = alter_request(chunk.to_vec());
+        let sent = tokio::time::timeout(REPORT_TIMEOUT, context.controller.send(request)).await;
         let Ok(Ok(response)) = sent else {
             tracing::debug!("cannot send mirror reports to the controller");
             break;
         };
-        let is_refusal = |code: i16| code != 0 && code != ErrorCode::FencedLeaderEpoch.code();
-        for one in response.responses.iter().filter(|one| is_refusal(one.error_code)) {
-            tracing::info!(of = %one.resource_name, code = one.error_code, why = one.error_message.as_deref(),
+
+        for result in &response.responses {
+            // A report from an earlier leader epoch is only out of date.
+            if result.error_code == 0 || result.error_code == ErrorCode::FencedLeaderEpoch.code() {
+                continue;
+            }
+            tracing::info!(of = %result.resource_name, code = result.error_code, why = result.error_message.as_deref(),
                 "the controller refuses the report of a mirror");
-            let why =
-                one.error_message.clone().unwrap_or_else(|| format!("error {}", one.error_code));
-            refusals.push((one.resource_name.clone(), why));
+            let why = result
+                .error_message
+                .clone()
+                .unwrap_or_else(|| format!("error {}", result.error_code));
+            refusals.push((result.resource_name.clone(), why));
         }
     }
     refusals

@@ -83,17 +83,23 @@ use vltava_requests::api::context::{Answering, Call, Context, MirrorService};
 /// The leader's in-memory state of one mirrored partition, which is not in the metadata. Times are by the wall clock.
 #[derive(Debug, Default)]
 struct Progress {
+    /// The source's high watermark, from the last fetch.
     source_end: Option<Offset>,
+    /// The leader epoch at the source.
     source_epoch: Option<LeaderEpoch>,
+    /// When the source last answered a fetch.
     contact_at: Option<Millis>,
     /// When the log last had all records of the source; at first, when this broker began to lead.
     last_caught_up_at: Millis,
+    /// The bytes that this leader has appended.
     bytes: u64,
+    /// Why mirroring cannot proceed for now.
     problem: Option<String>,
     /// The leader epoch in which the log was last truncated.
     cut_in: Option<LeaderEpoch>,
     /// The unfinished part of the log's last truncation, whose records are already backed up.
     begun: Option<cutting::Cut>,
+    /// Where the records of the last truncation are backed up.
     aside: Option<Aside>,
     /// The first masked record that this leader has seen.
     masked_from: Option<Offset>,
@@ -122,8 +128,15 @@ pub struct Mirrors {
 impl Mirrors {
     /// Creates the mirror state of a broker that reaches other clusters over `transport`.
     pub fn new(transport: Transport) -> Self {
-        let (progress, copied, wishes, successor, offers, aws) = Default::default();
-        Self { transport, progress, copied, wishes, successor, offers, aws }
+        Self {
+            transport,
+            progress: Default::default(),
+            copied: Default::default(),
+            wishes: Default::default(),
+            successor: Default::default(),
+            offers: Default::default(),
+            aws: Default::default(),
+        }
     }
 
     /// The mirrors of the broker that `context` belongs to.
@@ -138,8 +151,11 @@ impl Mirrors {
 
     /// The number of failed sync rounds on this broker, by link and by what is synced (offsets, schemas and so on).
     pub fn sync_failures(&self) -> Vec<(String, &'static str, u64)> {
-        let all = self.copied.lock();
-        all.iter().map(|((link, part), (_, count))| (link.clone(), part.name(), *count)).collect()
+        let outcomes = self.copied.lock();
+        outcomes
+            .iter()
+            .map(|((link, part), (_, count))| (link.clone(), part.name(), *count))
+            .collect()
     }
 }
 
@@ -180,6 +196,8 @@ pub fn described(context: &Context) -> Vec<Described> {
         .collect()
 }
 
+/// Describes a mirrored topic: each partition's stored state, and its progress if this broker leads
+/// it.
 fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror) -> Described {
     let now = context.clock.now();
     let mut partitions = Vec::new();
@@ -187,6 +205,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
         stored.aside.take_if(|aside| aside.until < now);
         let id = TopicIdPartition { topic_id: topic.id, partition };
         let mut status = Status { partition, stored, ..Status::default() };
+
         if let Some(replica) = context.partitions.get(&id).filter(|replica| replica.leads()) {
             status.leader = Some(context.node_id);
             status.end = replica.open_view().map(|view| view.high_watermark());
@@ -197,6 +216,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
                 add_progress(&mut status, &progress.lock(), replica.leader_epoch(), now);
             }
         }
+
         if mirror.phase == Phase::Draining && status.stored.stop.is_some() {
             let text = "Waiting for the other partitions, the final sync, and the source's confirmation of all end offsets.";
             status.problem = Some(text.to_owned());
@@ -206,10 +226,13 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
     Described { topic: topic.name.to_string(), mirror, partitions }
 }
 
+/// Adds the leader's in-memory `progress` to a partition's status. `epoch` is the local leader
+/// epoch.
 fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, now: Millis) {
     let is_caught_up = progress.contact_at == Some(progress.last_caught_up_at);
     let age_ms = (now - progress.last_caught_up_at).max(0);
     status.lag_ms = Some(if is_caught_up && age_ms <= SILENCE_MAX_MS { 0 } else { age_ms });
+
     status.source_end = progress.source_end;
     status.contact_at = progress.contact_at;
     status.problem.clone_from(&progress.problem);
@@ -217,6 +240,7 @@ fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, no
     status.bytes = progress.bytes;
     status.cut = progress.cut;
     status.missed = progress.missed;
+
     status.stored.masked_from = status.stored.masked_from.or(progress.masked_from);
     let aside = progress.aside.clone().filter(|aside| aside.until >= now);
     status.stored.aside = aside.or(status.stored.aside.take());

@@ -28,9 +28,12 @@ use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsReso
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
 use vltava_requests::api::context::Context;
 
-/// The shortest and the longest interval between two checks of a link's topics by the link coordinator.
-const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
+/// The shortest interval between two checks of a link's topics.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The longest wait for a change of the metadata between two checks.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// The end offsets of partitions at the source.
 type Ends = Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError>;
 
 /// A topic of the link that is not stopped.
@@ -42,6 +45,7 @@ struct Topic {
 }
 
 impl Topic {
+    /// A report that asks the controller to take `action` on the topic.
     fn report(&self, action: &str, entry: Option<(&str, String)>) -> AlterConfigsResource {
         let entries = entry.map(|(name, value)| (name, Some(value)));
         resource_with((REPORT, &self.image.id.to_string()), action, entries)
@@ -56,20 +60,22 @@ impl Topic {
     }
 
     /// The partitions at the source.
-    fn places(&self) -> impl Iterator<Item = TopicPartition> {
+    fn source_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.image
             .partitions
             .iter()
             .map(|(number, _)| TopicPartition::new(self.source_name(), number))
     }
 
+    /// Whether all partitions have caught up for a graceful stop.
     fn is_drained(&self) -> bool {
         self.mirror.phase == Phase::Draining && self.stops.is_some()
     }
 
+    /// Whether the markers that end the mirroring are committed in all partitions.
     fn is_sealed(&self) -> bool {
-        let stops = self.stops.as_ref().filter(|_| self.mirror.phase == Phase::Sealing);
-        stops.is_some_and(|stops| stops.iter().all(|stop| stop.is_sealed))
+        self.mirror.phase == Phase::Sealing
+            && self.stops.as_ref().is_some_and(|stops| stops.iter().all(|stop| stop.is_sealed))
     }
 }
 
@@ -78,25 +84,28 @@ pub(super) fn is_here(context: &Context, image: &Image) -> bool {
     image.cluster.alive_brokers().next().is_some_and(|first| first.id == context.node_id)
 }
 
-/// The topics of `link`; none if another broker is the link coordinator.
+/// The topics of `link` that are neither paused nor stopped; none if another broker is the link
+/// coordinator.
 fn topics(context: &Context, image: &Image, link: &Link) -> Vec<Topic> {
     if !is_here(context, image) {
         return Vec::new();
     }
     let mut topics = Vec::new();
-    for (topic, mirror) in mirrors::mirrors(image).filter(|it| it.1.link == link.name) {
+    for (topic, mirror) in mirrors::mirrors(image).filter(|(_, mirror)| mirror.link == link.name) {
         let stops = match mirror.phase {
             Phase::Paused | Phase::Stopped => continue,
             Phase::Mirroring => None,
-            Phase::Draining | Phase::Sealing => {
-                mirrors::all_stored(image, topic).into_iter().map(|it| it.1.stop).collect()
-            }
+            Phase::Draining | Phase::Sealing => mirrors::all_stored(image, topic)
+                .into_iter()
+                .map(|(_, stored)| stored.stop)
+                .collect(),
         };
         topics.push(Topic { image: topic.clone(), mirror, stops });
     }
     topics
 }
 
+/// The link coordinator's task. It runs on every broker, but has work on only one.
 pub(super) async fn run(context: Arc<Context>, link: Link) {
     let link_sync = LinkSync::new(&context, &link);
     // Concurrent loops, so that a failover never waits for a source that is gone.
@@ -114,85 +123,100 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
 async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     let mut shown = context.shown.subscribe();
     loop {
-        let all = topics(context, &context.image(), link);
-        let mut sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
+        let mut sealed = topics(context, &context.image(), link);
+        sealed.retain(Topic::is_sealed);
+
         // Runs the last sync for topics that fail over: their logs are final, and no client has written yet. Topics
         // that stop gracefully have already had theirs.
-        let sudden: Vec<_> =
+        let failing_over: Vec<_> =
             sealed.iter().filter(|topic| !topic.mirror.is_in_order).map(Topic::mirrored).collect();
-        if !link_sync.before_fail_over(&sudden).await {
+        if !link_sync.before_fail_over(&failing_over).await {
             sealed.retain(|topic| topic.mirror.is_in_order);
         }
+
         let reports = sealed.iter().map(|topic| topic.report("finish", None)).collect();
-        leading::send(context, reports).await;
-        let _ = timeout(PAUSES[1], shown.changed()).await;
-        sleep(PAUSES[0]).await;
+        leading::send_reports(context, reports).await;
+        let _ = timeout(PAUSE_MAX, shown.changed()).await;
+        sleep(PAUSE_MIN).await;
     }
 }
 
+/// Compares the link's topics with the source's: each topic at the link's refresh interval, to find
+/// new partitions, and drained topics at once, to complete their graceful stop.
 async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     let mut shown = context.shown.subscribe();
     let mut source = None;
     let mut due_at = Instant::now();
     loop {
-        let mut all = topics(context, &context.image(), link);
+        let mut due_topics = topics(context, &context.image(), link);
         let is_due = Instant::now() >= due_at;
-        all.retain(|it| it.is_drained() || (is_due && it.mirror.phase != Phase::Sealing));
-        if !all.is_empty() && source.is_none() {
+        due_topics
+            .retain(|topic| topic.is_drained() || (is_due && topic.mirror.phase != Phase::Sealing));
+
+        if !due_topics.is_empty() && source.is_none() {
             let settings = source::settings(context, link).await.ok();
             source = settings.map(|settings| source::cluster(link, settings));
         }
-        if !all.is_empty() && is_due {
+        if !due_topics.is_empty() && is_due {
             due_at = Instant::now() + refresh_interval(link);
         }
+
         if let Some(cluster) = source.as_mut()
-            && !all.is_empty()
-            && let Err(why) = look(context, cluster, link_sync, &all).await
+            && !due_topics.is_empty()
+            && let Err(why) = check_topics(context, cluster, link_sync, &due_topics).await
         {
             let why = plain_reason(&why);
             tracing::info!(link = %link.name, %why, "a request to a mirror's source failed");
             source = None;
-            sleep(PAUSES[1]).await;
+            sleep(PAUSE_MAX).await;
         }
-        let _ = timeout(PAUSES[1], shown.changed()).await;
-        sleep(PAUSES[0]).await;
+
+        let _ = timeout(PAUSE_MAX, shown.changed()).await;
+        sleep(PAUSE_MIN).await;
     }
 }
 
-async fn look(
+/// Asks the source about `topics`, and reports the next step of each to the controller.
+///
+/// A topic whose end offsets equal the source's gets its last sync first. It is sealed only if the
+/// offsets are still equal afterwards. One topic's error does not hold up the others.
+async fn check_topics(
     context: &Context,
     source: &mut Cluster,
     link_sync: &LinkSync<'_>,
     topics: &[Topic],
 ) -> Result<(), String> {
     let names: Vec<_> = topics.iter().map(|topic| topic.source_name().to_owned()).collect();
-    let metadata = source.metadata(Some(&names), false).await.map_err(|it| it.to_string())?;
+    let metadata = source.metadata(Some(&names), false).await.map_err(|error| error.to_string())?;
+
     let mut reports = Vec::new();
-    let mut level = Vec::new();
+    let mut caught_up = Vec::new();
     let mut outcome = Ok(());
     let ends = source_ends(source, topics.iter()).await;
     for topic in topics {
         match next_step(&metadata, &ends, topic) {
-            Ok(Some(report)) if entry_of(&report, ACTION) == Some("seal") => level.push(topic),
+            Ok(Some(report)) if entry_of(&report, ACTION) == Some("seal") => caught_up.push(topic),
             Ok(report) => reports.extend(report),
             Err(why) => outcome = Err(why),
         }
     }
     send_steps(context, link_sync, topics, std::mem::take(&mut reports)).await;
+
     // The last sync runs before the stop markers, while a stop can still be cancelled or become a failover.
-    let mirrored: Vec<_> = level.iter().map(|topic| topic.mirrored()).collect();
-    if !level.is_empty() && !link_sync.before_seal(&mirrored).await {
+    let mirrored: Vec<_> = caught_up.iter().map(|topic| topic.mirrored()).collect();
+    if !caught_up.is_empty() && !link_sync.before_seal(&mirrored).await {
         return Err("The last sync holds up the stop: see its status.".to_owned());
     }
+
     // Reads the source's end offsets again: they may have moved during the sync.
-    let ends = source_ends(source, level.iter().copied()).await;
-    for topic in level {
+    let ends = source_ends(source, caught_up.iter().copied()).await;
+    for topic in caught_up {
         match next_step(&metadata, &ends, topic) {
             Ok(report) => reports.extend(report),
             Err(why) => outcome = Err(why),
         }
     }
-    leading::send(context, reports).await;
+    leading::send_reports(context, reports).await;
     outcome
 }
 
@@ -203,22 +227,31 @@ async fn send_steps(
     topics: &[Topic],
     reports: Vec<AlterConfigsResource>,
 ) {
-    let (grows, others): (Vec<_>, Vec<_>) =
+    let (growths, others): (Vec<_>, Vec<_>) =
         reports.into_iter().partition(|report| entry_of(report, ACTION) == Some("grow"));
-    let mut refusals = BTreeMap::from_iter(leading::send_for_refusals(context, grows).await);
+    let mut refusals = BTreeMap::from_iter(leading::send_for_refusals(context, growths).await);
     let outcomes =
         topics.iter().map(|topic| (&*topic.image, refusals.remove(&topic.image.id.to_string())));
     link_sync.note_growth(outcomes.collect());
-    leading::send(context, others).await;
+    leading::send_reports(context, others).await;
 }
 
 /// The source's end offsets for the topics whose partitions have all stopped, with one request to each of its brokers.
 async fn source_ends(source: &mut Cluster, topics: impl Iterator<Item = &Topic>) -> Ends {
-    let places = topics.filter(|topic| topic.stops.is_some()).flat_map(Topic::places);
-    let times = places.map(|place| (place, LATEST)).collect_map();
+    let times = topics
+        .filter(|topic| topic.stops.is_some())
+        .flat_map(Topic::source_partitions)
+        .map(|partition| (partition, LATEST))
+        .collect_map();
     offsets::list_offsets(source, &times, 0).await
 }
 
+/// Decides what the controller must do with a topic, given the source's `metadata` and end offsets:
+///
+/// * `grow` if the source has more partitions;
+/// * `seal` if all partitions have stopped at the source's end offsets;
+/// * `reopen`, which continues the mirroring, if they have stopped elsewhere or the source topic
+///   is gone.
 fn next_step(
     metadata: &MetadataResponse,
     ends: &Ends,
@@ -236,22 +269,24 @@ fn next_step(
     if count > topic.image.partitions.len() {
         return Ok(Some(topic.report("grow", Some(("partitions", count.to_string())))));
     }
+
     let Some(stops) = &topic.stops else { return Ok(None) };
     // Each partition caught up at a different time. A producer may have written to the source since.
     let ends = ends.as_ref().map_err(ClientError::to_string)?;
-    let end = |place| match ends.get(&place) {
-        Some(end) => end.as_ref().copied().map_err(ClientError::to_string),
-        None => Err(format!("The source returned no end offset for {place}.")),
-    };
-    let ends: Vec<_> = topic.places().map(end).collect::<Result<_, _>>()?;
-    let ends = if vltava_runtime::faults::is_planted("mirror-ends-not-compared") {
-        stops.iter().map(|stop| stop.at.offset).collect()
-    } else {
-        ends
-    };
-    if !ends.iter().copied().eq(stops.iter().map(|stop| stop.at.offset)) {
+    let mut source_ends = Vec::new();
+    for partition in topic.source_partitions() {
+        let end = ends
+            .get(&partition)
+            .ok_or_else(|| format!("The source returned no end offset for {partition}."))?;
+        source_ends.push(*end.as_ref().map_err(ClientError::to_string)?);
+    }
+    if vltava_runtime::faults::is_planted("mirror-ends-not-compared") {
+        source_ends = stops.iter().map(|stop| stop.at.offset).collect();
+    }
+    if !source_ends.iter().copied().eq(stops.iter().map(|stop| stop.at.offset)) {
         return Ok(Some(topic.report("reopen", None)));
     }
-    let sum = ends.into_iter().fold(0, i64::wrapping_add);
+
+    let sum = source_ends.into_iter().fold(0, i64::wrapping_add);
     Ok(Some(topic.report("seal", Some(("ends", sum.to_string())))))
 }

@@ -9,7 +9,7 @@ use vltava_protocol::mirrors::state::{Point, Stored};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 
 /// The end of the records with epochs up to `epoch`, in a log that ends at `end`.
-fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
+fn end_of_epoch(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
     let later = epochs.entries().iter().find(|entry| entry.epoch > epoch);
     later.map_or(end, |entry| entry.start_offset.min(end))
 }
@@ -19,14 +19,14 @@ fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
 /// used too.
 pub(super) fn cut_point(epochs: &Epochs, end: Offset, keep: Point) -> Offset {
     if vltava_runtime::faults::is_planted("mirror-keeps-tail") {
-        return end_of(epochs, end, keep.epoch);
+        return end_of_epoch(epochs, end, keep.epoch);
     }
-    end_of(epochs, end, keep.epoch).min(keep.offset)
+    end_of_epoch(epochs, end, keep.epoch).min(keep.offset)
 }
 
 /// The end of the records with epochs below `own_epoch`.
 pub(super) fn mirrored_end(epochs: &Epochs, end: Offset, own_epoch: LeaderEpoch) -> Point {
-    let offset = end_of(epochs, end, own_epoch.saturating_sub(1));
+    let offset = end_of_epoch(epochs, end, own_epoch.saturating_sub(1));
     // The fallback epoch, for a log in which retention has deleted all records of the last mirrored epoch.
     let emptied = epochs.earliest().map(|entry| entry.epoch).filter(|epoch| *epoch < own_epoch);
     Point { offset, epoch: epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE) }
@@ -40,25 +40,32 @@ pub(super) fn shared(stored: &Stored) -> Point {
     Point { offset: stop.at.offset.min(keep.offset), epoch: stop.at.epoch.min(keep.epoch) }
 }
 
-/// The producer epochs of the abort markers that make a log forget a transactional producer of the source. The
-/// leader forgets the others without markers, which would end those that follow a failover.
+/// Returns the producer epochs of the abort markers that make a log forget a transactional producer
+/// of the source. The leader forgets other producers without markers, which would also end those
+/// that follow a failover.
 ///
-/// One from before the link may have the same id. A marker sets the producer epoch, even to a lower one, and a new
-/// epoch clears the deduplication state. So after a marker of epoch 0 without a coordinator epoch, no batch is a
-/// duplicate and no producer is fenced. Replicas, recovery and Kafka brokers all reach that state.
-pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
-    if (entry.txn_first_offset.is_none()
-        && vltava_runtime::faults::is_planted("mirror-remembers-producers"))
-        || (entry.txn_first_offset.is_some()
+/// A local producer from before the link may have the same id. A marker sets the producer epoch,
+/// even to a lower one, and a new epoch clears the deduplication state. So after a marker of epoch
+/// 0 without a coordinator epoch, no batch is a duplicate and no producer is fenced. Replicas,
+/// recovery and Kafka brokers all reach that state.
+pub(super) fn abort_marker_epochs(entry: &ProducerEntry) -> Vec<i16> {
+    let has_open_transaction = entry.txn_first_offset.is_some();
+    if (!has_open_transaction && vltava_runtime::faults::is_planted("mirror-remembers-producers"))
+        || (has_open_transaction
             && vltava_runtime::faults::is_planted("mirror-leaves-transactions"))
     {
         return Vec::new();
     }
-    if entry.txn_first_offset.is_none() && entry.coordinator_epoch == NONE {
-        // With an epoch but no batch, only the first of its two markers is written.
-        Vec::from_iter((entry.epoch > 0 && entry.batches().is_empty()).then_some(0))
-    } else if entry.txn_first_offset.is_some() || (entry.epoch == 0 && !entry.batches().is_empty())
-    {
+
+    if !has_open_transaction && entry.coordinator_epoch == NONE {
+        // An epoch without a batch means that only the first of two markers is written so far.
+        let lacks_second_marker = entry.epoch > 0 && entry.batches().is_empty();
+        return if lacks_second_marker { vec![0] } else { Vec::new() };
+    }
+
+    // Only a change of the epoch clears the batches, so a producer in epoch 0 needs a higher one
+    // first.
+    if has_open_transaction || (entry.epoch == 0 && !entry.batches().is_empty()) {
         vec![entry.epoch.saturating_add(1).max(1), 0]
     } else {
         vec![0]
@@ -122,13 +129,16 @@ mod tests {
             let mut producers = Producers::default();
             replay(&mut producers, &batch(epoch, is_transactional));
             if !is_transactional {
-                assert!(forgetting(producers.get(7).unwrap()).is_empty(), "a marker would end it");
+                assert!(
+                    abort_marker_epochs(producers.get(7).unwrap()).is_empty(),
+                    "a marker would end it"
+                );
                 replay(&mut producers, &vltava_log::producers::abort_marker(7, epoch, 3, 0));
             }
-            for epoch in forgetting(producers.get(7).unwrap()) {
+            for epoch in abort_marker_epochs(producers.get(7).unwrap()) {
                 replay(&mut producers, &abort_marker(7, epoch, 0));
             }
-            assert!(forgetting(producers.get(7).unwrap()).is_empty());
+            assert!(abort_marker_epochs(producers.get(7).unwrap()).is_empty());
             let new = batch(0, false);
             let new = split(&new).next().unwrap().unwrap();
             let candidate = Candidate {

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::fetching::Shared;
-use crate::leading::{Halt, Led};
+use crate::leading::{Halt, LedPartition};
 use vltava_client::internal_topic::each_record;
 use vltava_metadata::masks;
 use vltava_protocol::extensions::header::is_masked;
@@ -20,22 +20,24 @@ const UNPACKED_MAX: usize = 512 << 20;
 pub(super) const NEEDS_CONSENT: &str = "The source masks fields for the link's user, or has done so, and a switch would \
     lose them. To stop all the same, set mirror.accept.masked.records=true on the cluster mirror.";
 
-fn is_noted(led: &Led) -> bool {
+fn has_masked_records(led: &LedPartition) -> bool {
     led.stored.masked_from.or(led.progress.lock().masked_from).is_some()
 }
 
-/// Has the controller store the offset of the partition's first masked record, before that is appended.
+/// Searches `records`, fetched at the offset `next`, for the partition's first masked record. If it
+/// finds one, it returns a report, so that the controller stores the offset before it is appended.
 pub(super) async fn check(
     shared: &Shared,
-    led: &Led,
+    led: &LedPartition,
     mut next: Offset,
     records: &Bytes,
 ) -> Result<(), Halt> {
-    // Other mirrors never unpack their batches.
+    // Batches are unpacked only if the source may have masked tags.
     let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
-    if (!has_tags && shared.copies_tags) || is_noted(led) {
+    if (!has_tags && shared.copies_tags) || has_masked_records(led) {
         return Ok(());
     }
+
     let records = records.clone();
     let searching = spawn_blocking(move || {
         each_record(&records, &mut next, UNPACKED_MAX, |record| {
@@ -48,12 +50,13 @@ pub(super) async fn check(
     });
     // The append deals with batches that are cut off or damaged.
     let Ok(Ok(Some(offset))) = searching.await else { return Ok(()) };
+
     tracing::warn!(partition = %led.replica.name, offset, "mirrored records lack the fields that the source has masked");
     led.progress.lock().masked_from = Some(offset);
-    Err(led.raise(0))
+    Err(led.request_new_epoch(0))
 }
 
 /// Whether a graceful stop must wait for the operator's consent.
-pub(super) fn needs_consent(context: &Context, led: &Led) -> bool {
-    is_noted(led) && !led.link(context).is_on(ACCEPT_MASKED)
+pub(super) fn needs_consent(context: &Context, led: &LedPartition) -> bool {
+    has_masked_records(led) && !led.link(context).is_on(ACCEPT_MASKED)
 }

@@ -32,33 +32,38 @@ use vltava_requests::net::listener_actor::{ListenerSpec, serve_opened};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::relay::relayed;
 
-/// The idle connections to each broker of the destination, and the most of all kinds.
-const IDLE: usize = 2;
+/// The number of idle connections that are kept to each broker of the destination.
+const IDLE_CONNECTIONS: usize = 2;
+/// The most connections to each broker of the destination, idle or in use.
 const CONNECTIONS_MAX: usize = 32;
 const BROKERS_MAX: usize = 256;
 const ADDRESS_BYTES_MAX: usize = 300;
 /// The time limit of a new connection, and the pause after a refused login.
 const OPENING_MAX: Duration = Duration::from_secs(10);
-/// The interval between two looks at the destination's brokers, and the pause after a failure.
+/// The interval between two requests for the destination's brokers, and the pause after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time after which a connection without requests ends. A cut link leaves such ones behind.
+/// The time after which a connection without requests is closed. A network failure leaves such
+/// connections behind.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// At the destination: takes over the connection of `call` for a link.
+/// At the destination: takes over the connection of `call` for the link `name`, if the caller is
+/// the principal that the link expects. `address` is the source broker's advertised address.
 pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), ApiError> {
     let context = &call.context;
     let principal = call.session.principal().as_str();
     let link = mirrors::link(&context.image(), name);
-    let Some(link) = link.filter(|it| it.get(OPENED_BY).map(str::trim) == Some(principal)) else {
+    let Some(link) = link.filter(|link| link.get(OPENED_BY).map(str::trim) == Some(principal))
+    else {
         let why =
             format!("The destination has no cluster mirror '{name}' with {OPENED_BY}={principal}.");
         return Err(ApiError::new(ErrorCode::ClusterAuthorizationFailed, why));
     };
+
     let has_tls = context
         .config
         .load()
         .security_protocol(&call.session.listener)
-        .is_some_and(|it| it.has_tls());
+        .is_some_and(|protocol| protocol.has_tls());
     if link.protocol().ends_with("SSL") && !has_tls {
         return Err(refused(
             "The destination's link needs TLS, and this listener has none.".to_owned(),
@@ -67,6 +72,7 @@ pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), Api
     if address.len() > ADDRESS_BYTES_MAX || call.session.is_on_behalf {
         return Err(ErrorCode::InvalidRequest.into());
     }
+
     call.session.offer.get_or_init(|| Box::new((Mirrors::of(context).offers(name), address)));
     Ok(())
 }
@@ -80,7 +86,8 @@ struct Opener {
     results: Mutex<BTreeMap<String, Result<(), String>>>,
 }
 
-/// At the source: offers connections for as long as the link stays as it is.
+/// At the source: offers connections to each broker of the destination, for as long as the link
+/// stays as it is, and shows the results in the link's status.
 pub(super) async fn run(context: Arc<Context>, link: Link) {
     let status = LinkSync::new(&context, &link);
     let settings = loop {
@@ -92,6 +99,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         }
         sleep(OPENING_MAX).await;
     };
+
     let mut destination = source::cluster(&link, settings.clone());
     let opener = Rc::new(Opener {
         context: context.clone(),
@@ -101,23 +109,14 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     });
     let mut tasks = JoinSet::new();
     let mut running = BTreeMap::<String, Vec<AbortHandle>>::new();
+
     loop {
-        let brokers = brokers_of(&mut destination).await;
+        let brokers = broker_addresses(&mut destination).await;
         if let Ok(brokers) = &brokers {
-            for (gone, handles) in running.iter().filter(|(address, _)| !brokers.contains(address))
-            {
-                handles.iter().for_each(AbortHandle::abort);
-                opener.results.lock().remove(gone);
-            }
-            running.retain(|address, _| brokers.contains(address));
-            for address in brokers {
-                let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-                let start =
-                    |_| tasks.spawn_local(opener.clone().keep(address.clone(), places.clone()));
-                running.entry(address.clone()).or_insert_with(|| (0..IDLE).map(start).collect());
-            }
+            opener.update_tasks(brokers, &mut running, &mut tasks);
             sleep(PAUSE).await;
         }
+
         let results = opener.results.lock().clone();
         let problem = brokers
             .as_ref()
@@ -127,43 +126,81 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         let seen = running.len() as u64;
         let copied = results.values().flatten().count() as u64;
         status.note(Part::Offers, Outcome { seen, copied, problem, ..Outcome::default() });
+
         while tasks.try_join_next().is_some() {}
         // Certificates may have been renewed. The next connection reports any error.
         let security = opener.settings.route.security.clone();
-        drop(spawn_blocking(move || security.reload()).await);
+        let _ = spawn_blocking(move || security.reload()).await;
         sleep(brokers.as_ref().map_or_else(pause_after, |_| PAUSE)).await;
     }
 }
 
-async fn brokers_of(destination: &mut Cluster) -> Result<Vec<String>, ClientError> {
-    let metadata =
-        destination.metadata(Some(&[]), false).await.map_err(|it| destination.with_cause(it))?;
-    Ok(metadata.brokers.iter().take(BROKERS_MAX).map(|it| host_port(&it.host, it.port)).collect())
+async fn broker_addresses(destination: &mut Cluster) -> Result<Vec<String>, ClientError> {
+    let metadata = destination
+        .metadata(Some(&[]), false)
+        .await
+        .map_err(|error| destination.with_cause(error))?;
+    Ok(metadata
+        .brokers
+        .iter()
+        .take(BROKERS_MAX)
+        .map(|broker| host_port(&broker.host, broker.port))
+        .collect())
 }
 
-/// Repeated logins with a wrong password could lock the user out.
+/// The pause after a failed connection. It is longer after a refused login, because repeated logins
+/// with a wrong password could lock the user out.
 const fn pause_after(error: &ClientError) -> Duration {
     if matches!(error, ClientError::Login(_)) { OPENING_MAX } else { PAUSE }
 }
 
 impl Opener {
-    /// The listener whose client the destination becomes, and its advertised address.
+    /// Starts the tasks that keep idle connections to new `brokers`, and aborts those of brokers
+    /// that are gone. `running` has the tasks by their broker's address.
+    fn update_tasks(
+        self: &Rc<Self>,
+        brokers: &[String],
+        running: &mut BTreeMap<String, Vec<AbortHandle>>,
+        tasks: &mut JoinSet<()>,
+    ) {
+        for (gone, handles) in running.iter().filter(|(address, _)| !brokers.contains(address)) {
+            handles.iter().for_each(AbortHandle::abort);
+            self.results.lock().remove(gone);
+        }
+        running.retain(|address, _| brokers.contains(address));
+
+        for address in brokers {
+            if running.contains_key(address) {
+                continue;
+            }
+            let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            let handles = (0..IDLE_CONNECTIONS).map(|_| {
+                tasks.spawn_local(self.clone().keep_offering(address.clone(), permits.clone()))
+            });
+            running.insert(address.clone(), handles.collect());
+        }
+    }
+
+    /// Finds the listener that serves the destination as a client, and its advertised address. The
+    /// listener must require a login, and may use TLS only if the link does.
     fn listener(&self) -> Result<(ListenerSpec, String), String> {
         let name = self.link.get(OFFER_LISTENER).unwrap_or_default().trim().to_ascii_uppercase();
         let context = &self.context;
         let image = self.context.image();
-        let endpoint = image.cluster.broker(context.node_id).and_then(|it| it.endpoint(&name));
+        let endpoint =
+            image.cluster.broker(context.node_id).and_then(|broker| broker.endpoint(&name));
         let spec = context
             .serving
             .lock()
             .get(&name)
-            .and_then(|it| it.upgrade()?.downcast::<ListenerSpec>().ok());
+            .and_then(|listener| listener.upgrade()?.downcast::<ListenerSpec>().ok());
         let Some((endpoint, spec)) = endpoint.zip(spec) else {
             return Err(format!(
                 "Broker {} serves no clients on a listener {name}.",
                 context.node_id
             ));
         };
+
         let security = spec.security.load();
         if security.logins.is_none() {
             return Err(format!(
@@ -178,6 +215,7 @@ impl Opener {
         Ok((ListenerSpec::clone(&spec), host_port(&endpoint.host, endpoint.port)))
     }
 
+    /// Connects to the destination's broker at `to`, and offers the connection for the link.
     async fn offer(&self, to: &str) -> Result<(Stream, ListenerSpec), ClientError> {
         let (spec, address) = self.listener().map_err(ClientError::Unsupported)?;
         let offer = OfferQuestion { link: self.link.name.clone(), address };
@@ -186,14 +224,17 @@ impl Opener {
         Ok((opened.map_err(|_| ClientError::Timeout("It does not answer.".to_owned()))??, spec))
     }
 
-    /// Keeps one idle connection to a broker of the destination, and serves those that it takes.
-    async fn keep(self: Rc<Self>, to: String, places: Arc<Semaphore>) {
+    /// Keeps one idle connection to the destination's broker at `to`. When the destination takes
+    /// it, it is served in the background, and the next one is opened. `permits` limits the
+    /// connections.
+    async fn keep_offering(self: Rc<Self>, to: String, permits: Arc<Semaphore>) {
         let mut served = JoinSet::new();
-        while let Ok(place) = places.clone().acquire_owned().await {
+        while let Ok(permit) = permits.clone().acquire_owned().await {
             while served.try_join_next().is_some() {}
             let offered = self.offer(&to).await;
             let result = offered.as_ref().map(drop).map_err(|error| format!("{to}: {error}"));
             self.results.lock().insert(to.clone(), result);
+
             let (mut stream, spec) = match offered {
                 Ok(offered) => offered,
                 Err(error) => {
@@ -201,10 +242,13 @@ impl Opener {
                     continue;
                 }
             };
+
+            // The destination takes the connection by sending one byte.
             if let Ok(Ok(_)) = timeout(OFFER_LIFETIME + PAUSE, stream.read_u8()).await {
                 let opener = self.clone();
                 served.spawn_local(relayed(async move {
-                    let (_place, Link { name, .. }) = (place, &opener.link);
+let _permit = permit;
+let name = &opener.link.name;
                     let wanted = opener.link.get(OFFER_USER).unwrap_or_default().trim();
                     if let Err(user) = serve_opened(spec, stream, wanted, SILENCE_MAX).await {
                         tracing::warn!(link = %name, user, "the destination has logged in as another user than {OFFER_USER}");

@@ -10,8 +10,10 @@ use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::state::Stored;
 use vltava_requests::api::context::Context;
 
-/// Previews the record loss of each of `resources`, which are named `link:topic` and all have the same link.
-pub(super) async fn all(
+/// Previews the record loss of each of `resources`, which are named `link:topic` and all have the
+/// same link. An empty link asks about a recovery. Topics that the action would not apply to get
+/// no entries.
+pub(super) async fn preview_topics(
     context: &Context,
     resources: &[&str],
 ) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
@@ -21,50 +23,63 @@ pub(super) async fn all(
     let (link, names) = link
         .zip(names)
         .ok_or_else(|| invalid("The resource name must have the form link:topic."))?;
+
     let image = context.image();
     let is_recovery = link.is_empty();
-    let topic = |name: &&str| {
-        image.topics.by_name(name).filter(|_| mirrors::is_mirrored(&image, name) == is_recovery)
-    };
-    let topics: Vec<_> = names.iter().map(topic).collect();
+    let topics: Vec<_> = names
+        .iter()
+        .map(|name| {
+            let topic = image.topics.by_name(name)?;
+            // Only a mirrored topic can be recovered, and only another one can be started.
+            let applies = mirrors::is_mirrored(&image, name) == is_recovery;
+            applies.then_some(topic)
+        })
+        .collect();
     let asked: Vec<_> = topics.iter().flatten().map(|topic| (&*topic.name, None)).collect();
     let mut opened = None;
     if !is_recovery && !asked.is_empty() {
         opened = Some(Opened::new(context, &image, link, &asked).await?);
     }
-    let mut all = Vec::new();
+
+    let mut previews = Vec::new();
     for topic in topics {
-        all.push(match topic {
-            Some(topic) => one(context, &image, topic, opened.as_mut()).await,
+        previews.push(match topic {
+            Some(topic) => preview_topic(context, &image, topic, opened.as_mut()).await,
             None => Ok(Entries::new()),
         });
     }
-    Ok(all)
+    Ok(previews)
 }
 
-/// The number of records that each partition would lose; unknown for those that other brokers lead.
-async fn one(
+/// The number of records that each partition would lose by a start from `source`, or by a recovery
+/// if there is no `source`. The number is empty for partitions that other brokers lead.
+async fn preview_topic(
     context: &Context,
     image: &Image,
     topic: &TopicImage,
     source: Option<&mut Opened>,
 ) -> Result<Entries, ApiError> {
-    let recovered = |(_, stored): (_, Stored)| stored.recovered(true);
     let kept: Vec<_> = match source {
         Some(source) => source.plan(context, image, &topic.name).await?.keep,
-        None => mirrors::all_stored(image, topic).into_iter().map(recovered).collect(),
+        None => mirrors::all_stored(image, topic)
+            .into_iter()
+            .map(|(_, stored)| stored.recovered(true))
+            .collect(),
     };
+
     let ids: Vec<_> = topic.registrations().map(|(id, _)| id).collect();
     let mut entries = Entries::new();
     for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(kept) {
         let Some(keep) = keep else { continue };
         let is_alone = cutting::is_alone(image, id);
         let loss = match context.partitions.get(&id).filter(|replica| replica.leads()) {
-            Some(it) => {
-                it.with_log(move |log| Cut::of(log, keep, keep_from, is_alone).loss).await.ok()
-            }
+            Some(replica) => replica
+                .with_log(move |log| Cut::keeping(log, keep, keep_from, is_alone).loss)
+                .await
+                .ok(),
             None => None,
         };
+
         let number = id.partition;
         let total = loss.map(|loss| loss.total().to_string());
         entries.push((number.to_string(), Some(total.unwrap_or_default())));

@@ -20,7 +20,6 @@ use vltava_protocol::extensions::mirror_resource::{LINK, PREVIEW, REPORT, SWITCH
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
 use vltava_protocol::mirrors::link::{OWNER, is_secret};
-use vltava_protocol::mirrors::state::Stored;
 use vltava_protocol::mirrors::{
     ACTION, ASK_ALONE, SEND_ALONE, SOURCE_NAME, TOPICS_MAX, TRUNCATE, entry_of, resource_with,
     switch,
@@ -42,7 +41,7 @@ use vltava_requests::api::{forward, permissions};
 pub(super) type Entries = Vec<(String, Option<String>)>;
 
 /// How long a node may take to say which software it runs.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn invalid(text: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
@@ -66,42 +65,51 @@ pub(super) async fn alter(
     let mut responses = Vec::new();
     match try_alter(call, &mut request, &mut responses).await {
         Ok(decided) => responses.extend(decided),
-        Err(error) => responses.extend(request.resources.iter().map(|one| refusal(one, &error))),
+        Err(error) => {
+            responses.extend(request.resources.iter().map(|resource| refusal(resource, &error)))
+        }
     }
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
 /// Whether the resources may share a request: mirrored topics with one action and, to start mirroring, one link.
-fn are_alike(all: &[AlterConfigsResource]) -> bool {
-    let is_alike = |pair: &[AlterConfigsResource]| {
-        let is_same = |name: &&str| entry_of(&pair[0], name) == entry_of(&pair[1], name);
-        pair.iter().all(|one| one.resource_type == TOPIC) && [ACTION, "link"].iter().all(is_same)
-    };
-    all.len() <= TOPICS_MAX && all.windows(2).all(is_alike)
+fn are_alike(resources: &[AlterConfigsResource]) -> bool {
+    resources.len() <= TOPICS_MAX
+        && resources.windows(2).all(|pair| {
+            pair.iter().all(|resource| resource.resource_type == TOPIC)
+                && [ACTION, "link"]
+                    .iter()
+                    .all(|name| entry_of(&pair[0], name) == entry_of(&pair[1], name))
+        })
 }
 
-/// Returns the controller's responses. A resource that this broker refuses is moved from `request` to `refused`.
+/// Authorizes the request's resources, plans the starts of mirrors, and forwards the request to the
+/// controller. Returns the controller's responses. A resource that this broker refuses is moved
+/// from `request` to `refused`.
 async fn try_alter(
     call: &Call,
     request: &mut IncrementalAlterConfigsRequest,
     refused: &mut Vec<AlterConfigsResourceResponse>,
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
-    let all = &mut request.resources;
-    if all.iter().all(|resource| resource.resource_type == REPORT) {
+    let resources = &mut request.resources;
+    if resources.iter().all(|resource| resource.resource_type == REPORT) {
         call.check_cluster(&permissions::ALTER_PARTITION).await?;
-    } else if are_alike(all) {
-        for resource in std::mem::take(all) {
+    } else if are_alike(resources) {
+        for resource in std::mem::take(resources) {
             match authorize(call, &resource).await {
-                Ok(()) => all.push(resource),
+                Ok(()) => resources.push(resource),
                 Err(code) => refused.push(refusal(&resource, &code.into())),
             }
         }
-        all.iter_mut().for_each(|resource| link_sync::owner::stamp(call, resource));
-        let is_start = all.first().is_some_and(|resource| {
+        for resource in resources.iter_mut() {
+            link_sync::owner::stamp(call, resource);
+        }
+
+        let is_start = resources.first().is_some_and(|resource| {
             resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
         });
         if is_start && call.session.kind == ListenerKind::Broker {
-            *all = Box::pin(all_planned(&call.context, all, refused)).await?;
+            *resources = Box::pin(plan_starts(&call.context, resources, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
             // No broker has validated the source or the nodes for this direct request, so it needs cluster permission.
             call.check_cluster(&permissions::ALTER_PARTITION).await?;
@@ -109,14 +117,16 @@ async fn try_alter(
     } else {
         return Err(invalid(SEND_ALONE));
     }
-    if all.is_empty() {
+
+    if resources.is_empty() {
         return Ok(Vec::new());
     }
     Ok(forward::ask(call, request.clone(), None).await?.responses)
 }
 
+/// Checks the caller's permissions for one resource, by the table in the module's documentation.
 async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
-    let action = entry_of(resource, ACTION).filter(|_| resource.resource_type == TOPIC);
+    let action = if resource.resource_type == TOPIC { entry_of(resource, ACTION) } else { None };
     if resource.resource_type == SWITCH || action == Some("open") {
         return switching::authorize(call).await;
     }
@@ -124,12 +134,14 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
     if action != Some("fence") {
         call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
     }
+
     let name = resource.resource_name.as_str();
     if resource.resource_type != TOPIC {
         return Ok(());
     }
     call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name).await?;
     call.check_schemas_topic(&permissions::LIFT_TAG, name).await?;
+
     let is_start = entry_of(resource, ACTION) == Some("start");
     if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
         call.check(&permissions::CREATE_TOPICS, name).await?;
@@ -141,25 +153,27 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
 }
 
 /// Plans the mirror starts of one link with the source. Those that cannot be planned are added to `refused`.
-async fn all_planned(
+async fn plan_starts(
     context: &Arc<Context>,
     starts: &[AlterConfigsResource],
     refused: &mut Vec<AlterConfigsResourceResponse>,
 ) -> Result<Vec<AlterConfigsResource>, ApiError> {
     let image = context.image();
-    let mut all = Vec::new();
     check_nodes(context, &image).await?;
+
     let link = starts.first().and_then(|start| entry_of(start, "link")).unwrap_or_default();
     let names: Vec<_> =
         starts.iter().map(|start| (&*start.resource_name, entry_of(start, SOURCE_NAME))).collect();
-    for (start, plan) in starts.iter().zip(starting::plan_all(context, &image, link, &names).await?)
-    {
+    let plans = starting::plan_all(context, &image, link, &names).await?;
+
+    let mut planned_starts = Vec::new();
+    for (start, plan) in starts.iter().zip(plans) {
         match plan {
-            Ok(plan) => all.push(planned(context, &image, start, plan)),
+            Ok(plan) => planned_starts.push(planned(context, &image, start, plan)),
             Err(error) => refused.push(refusal(start, &error)),
         }
     }
-    Ok(all)
+    Ok(planned_starts)
 }
 
 /// Extends a request to start a mirror with the planning results that the controller needs.
@@ -179,17 +193,19 @@ fn planned(
         ("replication.factor", given("replication.factor", &factor)),
         (TRUNCATE, given(TRUNCATE, "false")),
     ];
+
     let switch = entry_of(resource, switch::SWITCH);
-    // A switch removes no old records: the topic's own retention has kept them so far.
-    let kept = |keep: Stored| {
-        (
-            "partition",
-            Stored { keep_from: keep.keep_from.filter(|_| switch.is_none()), ..keep }.encode(),
-        )
-    };
+    let partitions = plan.keep.into_iter().map(|mut stored| {
+        // A switch removes no old records: the topic's own retention has kept them so far.
+        if switch.is_some() {
+            stored.keep_from = None;
+        }
+        ("partition", stored.encode())
+    });
+
     let facts = facts
         .into_iter()
-        .chain(plan.keep.into_iter().map(kept))
+        .chain(partitions)
         .chain(switch.map(|id| (switch::SWITCH, id.to_owned())))
         .chain(plan.keeps_id.then(|| ("new.id", plan.mirror.source_topic.to_string())));
     let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
@@ -200,26 +216,30 @@ fn planned(
 /// Refuses while the cluster has Apache Kafka nodes: they would accept writes to a mirrored topic.
 async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let config = context.config.load_full();
-    let of_brokers = config.inter_broker_listener_name();
-    let of_controllers = config.controller_listener_name();
+    let broker_listener = config.inter_broker_listener_name();
+    let controller_listener = config.controller_listener_name();
     // Includes fenced brokers: one that still runs is unfenced without registering again, so the controller cannot
     // refuse it.
     let brokers = image.cluster.brokers.values().map(|node| {
-        (node.id, node.endpoint(&of_brokers), &context.brokers.connections, !node.fenced)
+        (node.id, node.endpoint(&broker_listener), &context.brokers.connections, !node.fenced)
     });
     // Controllers need not answer, because a controller stays registered after it is gone.
     let controllers = image.cluster.controllers.values().map(|node| {
-        (node.id, node.endpoint(&of_controllers), &context.controller.connections, false)
+        (node.id, node.endpoint(&controller_listener), &context.controller.connections, false)
     });
+
     let nodes: Vec<_> = brokers.chain(controllers).collect();
     for (id, endpoint, pool, must_answer) in nodes {
-        let Some(endpoint) = endpoint.filter(|_| id != context.node_id) else { continue };
+        let Some(endpoint) = endpoint else { continue };
+        if id == context.node_id {
+            continue;
+        }
         let asking = async {
             let connection =
                 pool.connection(&host_port(&endpoint.host, endpoint.port)).await.ok()?;
             identity::is_vltava(&connection).await.ok()
         };
-        let text = match tokio::time::timeout(ANSWER_MAX, asking).await.ok().flatten() {
+        let text = match tokio::time::timeout(IDENTITY_TIMEOUT, asking).await.ok().flatten() {
             Some(false) => format!("Node {id} runs Apache Kafka, which has no cluster mirrors."),
             None if must_answer => format!("Broker {id} does not answer. It may run Apache Kafka."),
             _ => continue,
@@ -229,16 +249,17 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Describes links, mirrored topics, or the effect of a start.
+/// Answers DescribeConfigs for links, mirrored topics, previews of a start, or a question about a
+/// switch. Only previews may share a request.
 pub(super) async fn describe(
     call: &Call,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    let all = &request.resources;
-    let are_previews =
-        all.len() <= TOPICS_MAX && all.iter().all(|resource| resource.resource_type == PREVIEW);
+    let resources = &request.resources;
+    let are_previews = resources.len() <= TOPICS_MAX
+        && resources.iter().all(|resource| resource.resource_type == PREVIEW);
     let mut unknown_tags = UnknownTags::default();
-    let found = match all.as_slice() {
+    let answers = match resources.as_slice() {
         [resource] if resource.resource_type == SWITCH => {
             let answer =
                 match request.unknown_tags.get(tag::SWITCH).and_then(|json| decode(json).ok()) {
@@ -248,46 +269,57 @@ pub(super) async fn describe(
             unknown_tags.push(tag::SWITCH, answer.as_deref().unwrap_or_default().as_bytes());
             Ok(vec![answer.map(|_| Entries::new())])
         }
-        _ if are_previews => Box::pin(previews(call, all)).await,
+        _ if are_previews => Box::pin(previews(call, resources)).await,
         [resource] => Ok(vec![entries(call, resource).await]),
         _ => Err(invalid(ASK_ALONE)),
     };
-    let found = found.unwrap_or_else(|it| vec![Err(it); all.len()]);
+    let answers = answers.unwrap_or_else(|error| vec![Err(error); resources.len()]);
+
     let mut results = Vec::new();
-    for (resource, found) in request.resources.into_iter().zip(found) {
-        let config = |(name, value): (String, Option<String>)| DescribeConfigsResourceResult {
-            name,
-            is_sensitive: value.is_none(),
-            value,
-            ..Default::default()
-        };
+    for (resource, answer) in request.resources.into_iter().zip(answers) {
         results.push(DescribeConfigsResult {
-            error_code: found.as_ref().err().map_or(0, |error| error.code.code()),
-            error_message: found.as_ref().err().map(|error| error.text().to_owned()),
+            error_code: answer.as_ref().err().map_or(0, |error| error.code.code()),
+            error_message: answer.as_ref().err().map(|error| error.text().to_owned()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name,
-            configs: found.unwrap_or_default().into_iter().map(config).collect(),
+            configs: config_results(answer.unwrap_or_default()),
             ..Default::default()
         });
     }
     DescribeConfigsResponse { results, unknown_tags, ..Default::default() }
 }
 
-async fn previews(
-    call: &Call,
-    all: &[DescribeConfigsResource],
-) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
-    call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
-    let names: Vec<_> = all.iter().map(|resource| resource.resource_name.as_str()).collect();
-    previewing::all(&call.context, &names).await
+/// Converts entries for the response. An entry without a value is a secret.
+fn config_results(entries: Entries) -> Vec<DescribeConfigsResourceResult> {
+    entries
+        .into_iter()
+        .map(|(name, value)| DescribeConfigsResourceResult {
+            name,
+            is_sensitive: value.is_none(),
+            value,
+            ..Default::default()
+        })
+        .collect()
 }
 
+async fn previews(
+    call: &Call,
+    resources: &[DescribeConfigsResource],
+) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
+    call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
+    let names: Vec<_> = resources.iter().map(|resource| resource.resource_name.as_str()).collect();
+    previewing::preview_topics(&call.context, &names).await
+}
+
+/// Describes one resource as entries: the settings of links, the state of mirrored topics and their
+/// partitions, or a link's sync status. An empty name means all links or all topics.
 async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
     let context = &*call.context;
     let name = resource.resource_name.as_str();
     let image = context.image();
     let mut entries = Entries::new();
     call.check_cluster(&permissions::DESCRIBE_CONFIGS).await?;
+
     let is_wanted = |other: &str| name.is_empty() || name == other;
     match resource.resource_type {
         LINK => {
@@ -305,10 +337,10 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
                 .and_then(|topic| Some((topic, mirrors::mirror_of(&image, topic.id)?)));
             let all = name.is_empty().then(|| mirrors::mirrors(&image));
             for (topic, mirror) in named.into_iter().chain(all.into_iter().flatten()) {
-                let one = crate::describe(context, &image, topic, mirror);
-                entries.push((one.topic.clone(), Some(one.mirror.encode())));
-                entries.extend(one.partitions.iter().map(|status| {
-                    (format!("{}:{}", one.topic, status.partition), Some(status.encode()))
+                let described = crate::describe(context, &image, topic, mirror);
+                entries.push((described.topic.clone(), Some(described.mirror.encode())));
+                entries.extend(described.partitions.iter().map(|status| {
+                    (format!("{}:{}", described.topic, status.partition), Some(status.encode()))
                 }));
             }
         }

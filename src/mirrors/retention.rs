@@ -31,7 +31,7 @@ pub(super) fn is_copied(link: &Link) -> bool {
 }
 
 impl Retention {
-    pub(super) const fn of(settings: &LogConfig) -> Self {
+    pub(super) const fn from_log_config(settings: &LogConfig) -> Self {
         Self {
             deletes: settings.delete,
             compacts: settings.compact,
@@ -42,13 +42,13 @@ impl Retention {
     }
 
     /// The DescribeConfigs request for a topic's retention settings.
-    pub(super) fn question(topic: &str) -> DescribeConfigsRequest {
+    pub(super) fn describe_request(topic: &str) -> DescribeConfigsRequest {
         describe_request(TOPIC, [topic], Scope::Keys(&[POLICY, MS, BYTES, TOMBSTONES_MS]))
     }
 
     /// Parses the retention settings from a DescribeConfigs response; none if it lacks one.
-    pub(super) fn of_answer(response: DescribeConfigsResponse) -> Option<Self> {
-        let configs = response.results.into_iter().find(|it| it.error_code == 0)?.configs;
+    pub(super) fn from_response(response: DescribeConfigsResponse) -> Option<Self> {
+        let configs = response.results.into_iter().find(|result| result.error_code == 0)?.configs;
         let text = |key: &str| configs.iter().find(|config| config.name == key)?.value.as_deref();
         let number = |key: &str| text(key)?.trim().parse().ok();
         Some(Self {
@@ -63,18 +63,18 @@ impl Retention {
     /// The retention settings after `link` has synced those of `theirs` that it does not exclude.
     pub(super) fn after_copy(self, theirs: Self, link: &Link) -> Self {
         let filter = link.filter("topic.properties");
-        let of = |key| if filter.matches(key) { theirs } else { self };
-        Self { ms: of(MS).ms, bytes: of(BYTES).bytes, ..of(POLICY) }
+        let source_of = |key| if filter.matches(key) { theirs } else { self };
+        Self { ms: source_of(MS).ms, bytes: source_of(BYTES).bytes, ..source_of(POLICY) }
     }
 
-    /// The limits in time and in bytes.
+    /// The limits in time and in bytes, each `i64::MAX` if there is none.
     fn limits(self) -> [i64; 2] {
         [self.ms, self.bytes].map(|limit| if self.deletes && limit >= 0 { limit } else { i64::MAX })
     }
 
     /// Whether these retention settings may delete a record that `other` keeps.
     pub(super) fn keeps_less(self, other: Self) -> bool {
-        self.limits().into_iter().zip(other.limits()).any(|(one, other)| one < other)
+        self.limits().into_iter().zip(other.limits()).any(|(limit, other)| limit < other)
     }
 
     /// Whether these retention settings may have deleted a record of this age from a log with `size` bytes left.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cutting::{self, Cut};
-use crate::leading::{self, Halt, Led};
+use crate::leading::{self, Halt, LedPartition};
 use crate::machine;
 use crate::tombstones::CaughtUp;
 use vltava_log::Log;
@@ -29,27 +29,33 @@ const MARKERS_MAX: usize = 10_000;
 /// The most partitions that wait for the disk at once.
 const STEPS_MAX: usize = 64;
 
+/// The task that performs the pending truncations and stops of all mirrored partitions that this
+/// broker leads. It polls while any of them is unfinished, and otherwise waits for new metadata.
 pub(super) async fn run(context: Arc<Context>) {
     let mut shown = context.shown.subscribe();
-    let mut longer = Duration::ZERO;
+    let mut extra_pause = Duration::ZERO;
     loop {
         let mut reports = Vec::new();
         let mut is_busy = false;
         // Includes paused partitions, so that a new leader starts to measure their lag.
-        let all = leading::led(&context, &context.image(), |_| true);
-        for some in all.chunks(STEPS_MAX) {
-            let halts = together(some.iter().map(|led| step(&context, led))).await;
-            for (led, halt) in some.iter().zip(halts).filter_map(|(led, it)| Some((led, it?))) {
+        let partitions = leading::led_partitions(&context, &context.image(), |_| true);
+        for chunk in partitions.chunks(STEPS_MAX) {
+            let halts = together(chunk.iter().map(|led| step(&context, led))).await;
+            for (led, halt) in chunk.iter().zip(halts) {
+                let Some(halt) = halt else { continue };
                 is_busy = true;
-                led.note(halt, &mut reports);
+                led.record_halt(halt, &mut reports);
             }
         }
+
         let is_waiting = is_busy && reports.is_empty();
-        leading::send(&context, reports).await;
-        longer = if is_waiting { (longer + PAUSE / 10).min(PAUSE_MAX) } else { Duration::ZERO };
+        leading::send_reports(&context, reports).await;
+
+        extra_pause =
+            if is_waiting { (extra_pause + PAUSE / 10).min(PAUSE_MAX) } else { Duration::ZERO };
         if is_busy {
             tokio::time::sleep(PAUSE).await;
-            let _ = tokio::time::timeout(longer, shown.changed()).await;
+            let _ = tokio::time::timeout(extra_pause, shown.changed()).await;
         } else if shown.changed().await.is_err() {
             return;
         }
@@ -57,27 +63,38 @@ pub(super) async fn run(context: Arc<Context>) {
 }
 
 /// Runs a partition's next pending truncation or stop action; none if it has no work left.
-async fn step(context: &Context, led: &Led) -> Option<Halt> {
+async fn step(context: &Context, led: &LedPartition) -> Option<Halt> {
     let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
     let halt = match (led.mirror.phase, led.stored.keep) {
         (Phase::Paused, _) => return None,
         (Phase::Sealing, _) if is_sealed => return None,
         (Phase::Sealing, _) => seal(context, led).await,
-        (_, Some(keep)) if led.stored.failure.is_none() => align(context, led, keep).await,
+        (_, Some(keep)) if led.stored.failure.is_none() => {
+            truncate_unshared(context, led, keep).await
+        }
         _ => return None,
     };
     Some(halt.unwrap_or_else(|halt| halt))
 }
 
-/// Truncates the records that the source does not share, and waits until all followers have done so.
-async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> {
+/// Truncates the records that the source does not share, which are those outside `keep`, and waits
+/// until all followers have done so. The partition fails if it would lose records without
+/// permission.
+///
+/// Each call takes one step, and returns the report or the problem that results from it.
+async fn truncate_unshared(
+    context: &Context,
+    led: &LedPartition,
+    keep: Point,
+) -> Result<Halt, Halt> {
     let keep_from = led.stored.keep_from;
     let is_alone = cutting::is_alone(&context.image(), led.replica.id);
-    let cut = led.with_log(move |_, log| Ok(Cut::of(log, keep, keep_from, is_alone))).await?;
+    let cut = led.with_log(move |_, log| Ok(Cut::keeping(log, keep, keep_from, is_alone))).await?;
     let lost = cut.loss.total();
     let end = cut.end;
     let unmatched = led.replica.unmatched_followers(led.leader_epoch, end);
     cutting::check_uploads(context, led, cut.tail)?;
+
     if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
         return Err(led.fail(format!(
             "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
@@ -90,12 +107,15 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
              {REPLACE_MASKED}=true allows it."
         )));
     }
+
     // Resets the caught-up time, which described the log before this truncation.
     led.progress.lock().caught_up = CaughtUp::default();
     cutting::begin(context, led, cut).await?;
     if cut.tail < end {
         return Ok(led.move_end(context, cut.tail).await);
     }
+
+    // Nothing is left to truncate here. Once the followers agree, clear the pending truncation.
     match unmatched {
         Some(nodes) if nodes.is_empty() => {
             let Stored { stop, aside, .. } = Stored::clone(&led.stored);
@@ -109,9 +129,9 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
 }
 
 /// Ends a partition's mirroring: stores the stop offset, writes the abort markers, and reports their commit.
-async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
+async fn seal(context: &Context, led: &LedPartition) -> Result<Halt, Halt> {
     let now = context.clock.now();
-    let stop = led.appending(move |led, log| write_markers(led, log, now)).await?;
+    let stop = led.with_log_for_append(move |led, log| write_markers(led, log, now)).await?;
     // Flushes the log. Otherwise a power failure could bring the source's producers back, in a topic that accepts
     // writes.
     led.with_log_blocking(move |_, log| {
@@ -119,7 +139,9 @@ async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
         Ok(())
     })
     .await?;
-    // Running clients may have seen later elections at the source than this mirror has.
+
+    // After a failover, running clients may have seen later leader epochs at the source than this
+    // mirror has. So the local epoch jumps ahead.
     let epoch_min = if led.mirror.is_in_order {
         0
     } else {
@@ -129,22 +151,34 @@ async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
     Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), epoch_min))
 }
 
-/// Writes the abort markers that end mirroring. Returns the stop position once all are written and committed.
-fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
+/// Writes the abort markers that end mirroring. Returns the stop position once all are written and
+/// committed. Until then it returns a halt, and must be called again.
+fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
     let epochs = log.view().epochs();
     let end = log.log_end_offset();
     // Checks the stored stop offset: this leader may have more records than the leader that reported it.
-    let is_true =
-        |stop: &&Stop| machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset;
-    let Some(stop) = led.stored.stop.as_ref().filter(is_true) else { return Err(led.stop(log)) };
-    let mut producers: Vec<_> =
-        log.active_producers().map(|(id, entry)| (id, machine::forgetting(entry))).collect();
+    let stop = match &led.stored.stop {
+        Some(stop)
+            if machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset =>
+        {
+            stop
+        }
+        _ => return Err(led.stop(log)),
+    };
+
+    let mut producers: Vec<_> = log
+        .active_producers()
+        .map(|(id, entry)| (id, machine::abort_marker_epochs(entry)))
+        .collect();
     producers.sort_unstable();
     let markers = producers.into_iter().flat_map(|(id, epochs)| {
         epochs.into_iter().map(move |epoch| machine::abort_marker(id, epoch, now))
     });
-    let append = |marker| PendingAppend::new(marker, Origin::Replication);
-    let mut appends: Vec<_> = markers.take(MARKERS_MAX).map(append).collect();
+    let mut appends: Vec<_> = markers
+        .take(MARKERS_MAX)
+        .map(|marker| PendingAppend::new(marker, Origin::Replication))
+        .collect();
+
     if appends.is_empty() && log.view().high_watermark() >= end {
         return Ok(stop.clone());
     }

@@ -27,7 +27,7 @@ use vltava_requests::api::context::Context;
 /// How long the source may take to accept a connection, or to name its leaders.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 /// The most addresses that are tried at once.
-const GREETED_MAX: usize = 32;
+const ADDRESSES_TRIED_MAX: usize = 32;
 
 /// Loads the link's security settings and the files that they name. The error contains no secret.
 fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, String> {
@@ -39,6 +39,7 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
         sasl::ALLOWED_URLS => config.of_listener("", None, key),
         _ => link.get(key).map(str::to_owned),
     };
+
     let protocol = link.protocol();
     let mut protection = Protection::default();
     // A connection that the source has opened has its TLS already.
@@ -46,6 +47,7 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
         let user = format!("the link {}", link.name);
         protection.tls = Some(tls::Client::load(&setting)?.watched(user, tls::Role::Link));
     }
+
     if protocol.starts_with("SASL") && msk::is_asked(&setting) {
         // The host name of a source that opens the link is only its own claim.
         let hosts = if link.get(OPENED_BY).is_none() {
@@ -56,9 +58,8 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
         protection.login = Some(Arc::new(aws.login(&setting, Some(hosts))?));
     } else if protocol.starts_with("SASL") {
         let name = link.get("sasl.mechanism").unwrap_or("GSSAPI").trim();
-        let mechanism = Mechanism::from_name(name);
-        let mechanism =
-            mechanism.ok_or_else(|| format!("sasl.mechanism: unknown mechanism {name}"))?;
+        let mechanism = Mechanism::from_name(name)
+            .ok_or_else(|| format!("sasl.mechanism: unknown mechanism {name}"))?;
         let login = Login::load(mechanism, &|_: Mechanism, key: &str| setting(key))?;
         protection.login = Some(Arc::new(login));
     }
@@ -69,10 +70,15 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
 pub(super) fn user(link: &Link) -> Option<String> {
     let name = link.get("sasl.mechanism")?.trim();
     let has_password = name == "PLAIN" || name.starts_with("SCRAM-");
+    let mechanism = Mechanism::from_name(name)?;
+    if !has_password {
+        return None;
+    }
+
     let setting = |_: Mechanism, key: &str| {
-        link.get(key).filter(|_| key == "sasl.jaas.config").map(str::to_owned)
+        if key == "sasl.jaas.config" { link.get(key).map(str::to_owned) } else { None }
     };
-    let login = Login::load(Mechanism::from_name(name).filter(|_| has_password)?, &setting).ok()?;
+    let login = Login::load(mechanism, &setting).ok()?;
     login.password_user().map(str::to_owned)
 }
 
@@ -91,6 +97,7 @@ pub(super) async fn settings(
     };
     let loading = vltava_runtime::blocking::spawn_blocking(move || security(&owned, &config, aws));
     let security = loading.await.map_err(|_| "The settings cannot be read.".to_owned())??;
+
     Ok(vltava_client::Settings {
         client_id: format!("mirror-{}-{}", link.name, context.node_id),
         connect_timeout_ms: 3_000,
@@ -111,29 +118,30 @@ fn cluster_at(bootstrap: &str, settings: vltava_client::Settings) -> Cluster {
 }
 
 /// Connects to the source at the first of its addresses that responds. All are tried at once, and only once.
-pub(super) async fn greeted(
+pub(super) async fn connect_to_any(
     link: &Link,
     settings: vltava_client::Settings,
 ) -> Result<Cluster, ClientError> {
     let mut attempts = JoinSet::new();
-    for address in list_items(link.bootstrap()).take(GREETED_MAX) {
-        let mut one = cluster_at(address, settings.clone()).within(Duration::ZERO);
+    for address in list_items(link.bootstrap()).take(ADDRESSES_TRIED_MAX) {
+        let mut cluster = cluster_at(address, settings.clone()).within(Duration::ZERO);
         attempts.spawn_local(async move {
-            match Box::pin(one.any()).await {
-                Ok(_) => Ok(one.within(TIME_LIMIT)),
-                Err(error) => Err(one.with_cause(error)),
+            match Box::pin(cluster.any()).await {
+                Ok(_) => Ok(cluster.within(TIME_LIMIT)),
+                Err(error) => Err(cluster.with_cause(error)),
             }
         });
     }
-    let mut last = ClientError::Timeout("None of the source's addresses answers.".to_owned());
+
+    let mut last_error = ClientError::Timeout("None of the source's addresses answers.".to_owned());
     while let Some(ended) = attempts.join_next().await {
         match ended {
             Ok(Ok(cluster)) => return Ok(cluster),
-            Ok(Err(error)) => last = error,
+            Ok(Err(error)) => last_error = error,
             Err(_) => {}
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// The reason why a mirrored topic cannot be copied from a cluster with this metadata.
@@ -154,7 +162,8 @@ pub(super) fn find<'a>(
     identify(metadata, listed(metadata, name), name, mirror)
 }
 
-/// Like `find`, for a caller that has looked the source's name up itself.
+/// Like [`find`], for a caller that has looked the `topic` up itself, under its `name` at the
+/// source.
 pub(super) fn identify<'a>(
     metadata: &MetadataResponse,
     topic: Option<&'a MetadataResponseTopic>,
@@ -166,19 +175,20 @@ pub(super) fn identify<'a>(
     if let Some(cluster) = cluster.filter(|cluster| *cluster != wanted.as_str()) {
         return Err(Missing::Permanent(format!("The source is cluster {cluster}, not {wanted}.")));
     }
+
     let topic =
         answered(topic, name).map_err(|error| Missing::Transient(error.text().to_owned()))?;
     let id = topic.topic_id;
     let wanted = mirror.source_topic;
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
-        let way = match mirror.source_name {
+        let remedy = match mirror.source_name {
             Some(_) => format!(
                 " Keep the old records with --stop --now, then go on with --start --topics {name} --as NAME."
             ),
             None => String::new(),
         };
         return Err(Missing::Permanent(format!(
-            "The source's topic was deleted and created again: its id is {id}, not {wanted}.{way}"
+            "The source's topic was deleted and created again: its id is {id}, not {wanted}.{remedy}"
         )));
     }
     Ok(topic)
@@ -188,6 +198,7 @@ fn listed<'a>(metadata: &'a MetadataResponse, name: &str) -> Option<&'a Metadata
     metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(name))
 }
 
+/// The topic of a Metadata response, or its error.
 fn answered<'a>(
     topic: Option<&'a MetadataResponseTopic>,
     name: &str,
@@ -213,7 +224,8 @@ pub(super) struct Plan {
     pub(super) keeps_id: bool,
 }
 
-pub(super) fn unanswered(error: ClientError) -> ApiError {
+/// The error for the operator when a request to the source has failed.
+pub(super) fn source_error(error: ClientError) -> ApiError {
     let text = plain_reason(&format!("The request to the source failed: {error}"));
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
@@ -234,7 +246,9 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// `names` has the topics' names here, each with the source's if the prefix does not lead to that.
+    /// Connects to the source of `link`, and fetches its metadata of the topics in `names`. Each
+    /// has its name here, and its name at the source if removing the link's prefix does not give
+    /// that.
     pub(super) async fn new(
         context: &Context,
         image: &Image,
@@ -249,48 +263,31 @@ impl Opened {
                 "This end of the link only opens connections: ask the destination.".to_owned(),
             ));
         }
-        let prefix = link.prefix();
-        let names = names.iter().map(|&(name, given)| {
-            let former = || {
-                mirrors::mirror_of(image, image.topics.id(name)?)
-                    .filter(|it| it.link == link.name)?
-                    .source_name
-            };
-            let theirs = match prefix {
-                None if given.is_some() => {
-                    Err("Only a link with a prefix gives a topic another name.".to_owned())
-                }
-                None => Ok(name.to_owned()),
-                Some(prefix) => match name.strip_prefix(prefix) {
-                    Some(rest) => Ok(given
-                        .map(str::to_owned)
-                        .or_else(former)
-                        .unwrap_or_else(|| rest.to_owned())),
-                    None => Err(format!(
-                        "The name '{name}' does not begin with the link's prefix '{prefix}'."
-                    )),
-                },
-            };
-            Ok((name.to_owned(), theirs.map_err(refused)?))
-        });
-        let names: BTreeMap<_, _> = names.collect::<Result<_, ApiError>>()?;
-        let settings = settings(context, &link).await;
-        let settings = settings.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
+
+        let names: BTreeMap<_, _> = names
+            .iter()
+            .map(|&(name, given)| Ok((name.to_owned(), source_name(image, &link, name, given)?)))
+            .collect::<Result<_, ApiError>>()?;
+
+        let settings = settings(context, &link)
+            .await
+            .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
         let mut source = cluster(&link, settings);
         let metadata = source
             .metadata(Some(&Vec::from_iter(names.values().cloned())), false)
             .await
-            .map_err(|error| unanswered(source.with_cause(error)))?;
+            .map_err(|error| source_error(source.with_cause(error)))?;
         Ok(Self { link, source, metadata, mirrored: None, names })
     }
 
     /// The topics that the source has itself mirrored, possibly more than those opened. One request fetches all.
     pub(super) async fn mirrored(&mut self) -> Result<&BTreeMap<String, Described>, ClientError> {
         if self.mirrored.is_none() {
-            let topics = &self.metadata.topics;
-            let only =
-                topics.first().filter(|_| topics.len() == 1).and_then(|it| it.name.as_deref());
-            let all = match vltava_client::mirrors::stored(&mut self.source, only).await {
+            let only = match self.metadata.topics.as_slice() {
+                [topic] => topic.name.as_deref(),
+                _ => None,
+            };
+            let mirrored = match vltava_client::mirrors::stored(&mut self.source, only).await {
                 Err(ClientError::Unsupported(_)) => Vec::new(),
                 Err(ClientError::Api(error))
                     if error.code == ErrorCode::ClusterAuthorizationFailed =>
@@ -298,9 +295,14 @@ impl Opened {
                     let why = "for a topic that exists here, the link's user needs DescribeConfigs on the source cluster";
                     return Err(ClientError::Api(ApiError::new(error.code, why)));
                 }
-                found => found?,
+                answer => answer?,
             };
-            self.mirrored = Some(all.into_iter().map(|one| (one.topic.clone(), one)).collect_map());
+            self.mirrored = Some(
+                mirrored
+                    .into_iter()
+                    .map(|described| (described.topic.clone(), described))
+                    .collect_map(),
+            );
         }
         Ok(self.mirrored.get_or_insert_default())
     }
@@ -319,6 +321,7 @@ impl Opened {
                 "The source reports no leader epochs: Kafka 2.1 or later is required.".into(),
             ));
         }
+
         let mirror = Mirror {
             link: self.link.name.clone(),
             source_cluster: self.metadata.cluster_id.clone().unwrap_or_default(),
@@ -326,24 +329,63 @@ impl Opened {
             source_name: self.link.prefix().map(|_| source_name.clone()),
             ..Mirror::default()
         };
+
         let partitions = theirs.partitions.len();
         let mut plan =
             Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new(), keeps_id: false };
         if let Some(ours) = image.topics.by_name(name) {
-            let theirs = self.mirrored().await.map_err(unanswered)?.get(&source_name).cloned();
-            relate(context, image, &mut self.source, (ours, theirs), &mut plan).await?;
+            let theirs = self.mirrored().await.map_err(source_error)?.get(&source_name).cloned();
+            plan_shared_records(context, image, &mut self.source, ours, theirs, &mut plan).await?;
         }
         Ok(plan)
     }
 }
 
-/// Finds the part that an existing topic shares with the source, by the last stop of a mirror between the two, in
-/// either direction. Without one it shares nothing.
-async fn relate(
+/// The source's name for the local topic `name`. On a link with a prefix it is the `given` name,
+/// else the name from the topic's earlier mirror over this link, else `name` without the prefix.
+fn source_name(
+    image: &Image,
+    link: &Link,
+    name: &str,
+    given: Option<&str>,
+) -> Result<String, ApiError> {
+    let Some(prefix) = link.prefix() else {
+        if given.is_some() {
+            return Err(refused(
+                "Only a link with a prefix gives a topic another name.".to_owned(),
+            ));
+        }
+        return Ok(name.to_owned());
+    };
+    let Some(without_prefix) = name.strip_prefix(prefix) else {
+        return Err(refused(format!(
+            "The name '{name}' does not begin with the link's prefix '{prefix}'."
+        )));
+    };
+    if let Some(given) = given {
+        return Ok(given.to_owned());
+    }
+
+    let earlier = image
+        .topics
+        .id(name)
+        .and_then(|id| mirrors::mirror_of(image, id))
+        .filter(|mirror| mirror.link == link.name)
+        .and_then(|mirror| mirror.source_name);
+    Ok(earlier.unwrap_or_else(|| without_prefix.to_owned()))
+}
+
+/// Adds to `plan` which records the existing topic `ours` shares with the source, and so may keep.
+/// `theirs` is the source's own mirror state of its topic.
+///
+/// The shared part ends at the last stop of a mirror between the two topics, in either direction.
+/// Without such a stop they share nothing.
+async fn plan_shared_records(
     context: &Context,
     image: &Image,
     source: &mut Cluster,
-    (ours, theirs): (&TopicImage, Option<Described>),
+    ours: &TopicImage,
+    theirs: Option<Described>,
     plan: &mut Plan,
 ) -> Result<(), ApiError> {
     let name = &*ours.name;
@@ -353,33 +395,43 @@ async fn relate(
     if ours.partitions.len() > plan.partitions {
         return Err(refused(format!("Topic '{name}' has more partitions than at the source.")));
     }
+
     let their_generation = theirs.as_ref().map_or(-1, |theirs| theirs.mirror.generation);
     let is_from = |mirror: &Mirror, cluster: &str, id| {
         mirror.source_cluster == cluster && mirror.source_topic == id
     };
-    let theirs = theirs.filter(|it| is_from(&it.mirror, &context.cluster_id, ours.id));
+    let theirs = theirs.filter(|theirs| is_from(&theirs.mirror, &context.cluster_id, ours.id));
     if theirs.as_ref().is_some_and(|theirs| theirs.mirror.phase != Phase::Stopped) {
         return Err(refused(format!("The source mirrors '{name}' from here: stop that first.")));
     }
-    let own = mirrors::mirror_of(image, ours.id);
-    let own_generation = own.as_ref().map_or(-1, |own| own.generation);
-    plan.mirror.generation = own_generation.max(their_generation).saturating_add(1);
+
+    let our_mirror = mirrors::mirror_of(image, ours.id);
+    let our_generation = our_mirror.as_ref().map_or(-1, |our_mirror| our_mirror.generation);
+    plan.mirror.generation = our_generation.max(their_generation).saturating_add(1);
+
     // Without an id, the source's topic may be another one of the same name.
     let cluster = plan.mirror.source_cluster.as_str();
     let id = plan.mirror.source_topic;
-    let is_again = own.is_some_and(|own| is_from(&own, cluster, id) && !id.is_zero());
+    let had_same_source =
+        our_mirror.is_some_and(|our_mirror| is_from(&our_mirror, cluster, id) && !id.is_zero());
     let stops: Vec<Stored> = match theirs {
         // An earlier mirror's stop offsets count only if the other cluster's topic has not been mirrored into since.
-        Some(theirs) if their_generation > own_generation => {
+        Some(theirs) if their_generation > our_generation => {
             theirs.partitions.into_iter().map(|status| status.stored).collect()
         }
-        _ if is_again && own_generation > their_generation => {
-            mirrors::all_stored(image, ours).into_iter().map(|it| it.1).collect()
+        _ if had_same_source && our_generation > their_generation => {
+            mirrors::all_stored(image, ours).into_iter().map(|(_, stored)| stored).collect()
         }
         _ => Vec::new(),
     };
-    let shared = |index: usize| stops.get(index).map_or(Point::NOTHING, machine::shared);
-    let kept = |index| Stored { keep: Some(shared(index)), ..Stored::default() };
-    plan.keep = (0..ours.partitions.len()).map(kept).collect();
-    crate::starts::plan_heads(context, image, source, name, plan).await.map_err(unanswered)
+
+    plan.keep = (0..ours.partitions.len())
+        .map(|index| {
+            let shared = stops.get(index).map_or(Point::NOTHING, machine::shared);
+            Stored { keep: Some(shared), ..Stored::default() }
+        })
+        .collect();
+    crate::starts::plan_start_offsets(context, image, source, name, plan)
+        .await
+        .map_err(source_error)
 }

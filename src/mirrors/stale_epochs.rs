@@ -14,7 +14,7 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 };
 
 /// The first version of Metadata whose epochs can be trusted.
-const RELIABLE: i16 = 9;
+const RELIABLE_VERSION: i16 = 9;
 /// The most leader epochs that are probed. A reassignment adds only a few.
 const STEPS_MAX: usize = 32;
 
@@ -23,58 +23,76 @@ type Epochs = BTreeMap<String, BTreeMap<PartitionId, LeaderEpoch>>;
 
 /// Raises the epochs in `metadata` to the leaders' real ones. If a leader does not answer, its epochs stay as they are.
 pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataResponse) {
-    let version = source.any().await.and_then(|it| it.version_of::<MetadataRequest>());
-    if !version.is_ok_and(|version| version < RELIABLE) {
+    let version =
+        source.any().await.and_then(|connection| connection.version_of::<MetadataRequest>());
+    if !version.is_ok_and(|version| version < RELIABLE_VERSION) {
         return;
     }
+
     let mut leaders = BTreeMap::<NodeId, Epochs>::new();
     for topic in &metadata.topics {
-        for one in topic.partitions.iter().filter(|it| it.leader_id >= 0 && it.leader_epoch >= 0) {
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader_id >= 0 && partition.leader_epoch >= 0)
+        {
             let name = topic.name.clone().unwrap_or_default();
-            let epochs = leaders.entry(one.leader_id).or_default().entry(name).or_default();
-            epochs.insert(one.partition_index, one.leader_epoch);
+            let epochs = leaders.entry(partition.leader_id).or_default().entry(name).or_default();
+            epochs.insert(partition.partition_index, partition.leader_epoch);
         }
     }
+
     for (id, epochs) in &mut leaders {
-        let asking = async { raise(&*source.node(*id).await?, epochs).await };
+        let asking = async { probe_epochs(&*source.node(*id).await?, epochs).await };
         if let Err(error) = asking.await {
             tracing::debug!(leader = id, %error, "cannot get the epochs from a leader of the source");
         }
     }
+
     for topic in &mut metadata.topics {
         let name = topic.name.as_deref().unwrap_or_default();
-        for one in &mut topic.partitions {
-            let found = || leaders.get(&one.leader_id)?.get(name)?.get(&one.partition_index);
-            one.leader_epoch = found().copied().unwrap_or(one.leader_epoch);
+        for partition in &mut topic.partitions {
+            let epoch = leaders
+                .get(&partition.leader_id)
+                .and_then(|epochs| epochs.get(name)?.get(&partition.partition_index));
+            if let Some(epoch) = epoch {
+                partition.leader_epoch = *epoch;
+            }
         }
     }
 }
 
-async fn raise(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientError> {
+/// Raises each of the `epochs` one by one, until the `leader` no longer refuses it as fenced.
+async fn probe_epochs(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientError> {
     let mut doubtful: BTreeSet<String> = epochs.keys().cloned().collect();
     for _ in 0..STEPS_MAX {
-        let partition = |(&partition, &epoch): (&PartitionId, &LeaderEpoch)| {
-            let current_leader_epoch = epoch;
-            let leader_epoch = epoch;
-            let none = OffsetForLeaderPartition::default();
-            OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch, ..none }
-        };
-        let topics: Vec<_> = std::mem::take(&mut doubtful)
-            .into_iter()
-            .map(|topic| {
-                let partitions = epochs.get(&topic).into_iter().flatten().map(partition).collect();
-                OffsetForLeaderTopic { topic, partitions, ..Default::default() }
-            })
-            .collect();
+        let mut topics = Vec::new();
+        for topic in std::mem::take(&mut doubtful) {
+            let partitions = epochs
+                .get(&topic)
+                .into_iter()
+                .flatten()
+                .map(|(&partition, &epoch)| OffsetForLeaderPartition {
+                    partition,
+                    current_leader_epoch: epoch,
+                    leader_epoch: epoch,
+                    ..Default::default()
+                })
+                .collect();
+            topics.push(OffsetForLeaderTopic { topic, partitions, ..Default::default() });
+        }
         if topics.is_empty() {
             break;
         }
+
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
         for topic in leader.ask(&request).await?.topics {
-            let Some(known) = epochs.get_mut(&topic.topic) else { continue };
+            let Some(topic_epochs) = epochs.get_mut(&topic.topic) else { continue };
             let fenced = ErrorCode::FencedLeaderEpoch.code();
-            for one in topic.partitions.iter().filter(|one| one.error_code == fenced) {
-                known.entry(one.partition).and_modify(|epoch| *epoch = epoch.saturating_add(1));
+            for answer in topic.partitions.iter().filter(|answer| answer.error_code == fenced) {
+                topic_epochs
+                    .entry(answer.partition)
+                    .and_modify(|epoch| *epoch = epoch.saturating_add(1));
                 doubtful.insert(topic.topic.clone());
             }
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::link_sync::schemas::{self, Lacking};
-use crate::source::{Opened, Plan, refused, unanswered};
+use crate::source::{Opened, Plan, refused, source_error};
 use crate::topic_settings::{self, Extent, Rules, Theirs};
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::{ClientError, Cluster, identity};
@@ -19,7 +19,10 @@ use vltava_protocol::mirrors::link::{Link, PREFIX, REMOTE_TOPICS, SCHEMAS, remot
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
 use vltava_requests::api::context::Context;
 
-/// Plans the start of mirroring for each topic in `names`, in their order.
+/// Plans the start of mirroring for each topic in `names`, in their order: which local records it
+/// keeps, and which settings it gets. A topic that must not be mirrored gets its own error.
+///
+/// Each entry of `names` has the topic's name here, and perhaps an explicit name at the source.
 pub(super) async fn plan_all(
     context: &Arc<Context>,
     image: &Image,
@@ -29,15 +32,17 @@ pub(super) async fn plan_all(
     let mut opened = Opened::new(context, image, link, names).await?;
     let at_source = Vec::from_iter(opened.names.values().cloned());
     let mut answer =
-        topic_settings::ask(&mut opened.source, &at_source).await.map_err(unanswered)?;
+        topic_settings::ask(&mut opened.source, &at_source).await.map_err(source_error)?;
     // Best effort: if the source denies listing its own mirrors, a later failback may copy more than needed.
     let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
-    let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
+    let default_key = encryption_key(&mut opened.source).await.unwrap_or_default();
+
     let config = context.config.load_full();
-    let mut plans = Vec::new();
     let rules = Rules::new(&config, &opened.link);
     let live = live_names(image, link);
-    let has_masks = answer.topics.values().flatten().any(|it| rules.copies_masks(it));
+
+    // Masks and conflicts depend on the schemas, so compare those of the topics that are new here.
+    let has_masks = answer.topics.values().flatten().any(|theirs| rules.copies_masks(theirs));
     let mut lacking = Ok(Lacking::default());
     if has_masks || opened.link.is_on(SCHEMAS) {
         let mut new: BTreeMap<_, _> =
@@ -47,24 +52,34 @@ pub(super) async fn plan_all(
         let compared = schemas::before_start(context, &opened.link, &mut opened.source, new);
         lacking = Box::pin(compared).await;
     }
+
+    let mut plans = Vec::new();
     for &(name, _) in names {
         let planned = opened.plan(context, image, name).await;
         plans.push(planned.and_then(|mut plan| {
-            let silent =
-                || Err(ClientError::Protocol("The source returned no settings.".to_owned()));
             let source_name = plan.mirror.name_at_source(name).to_owned();
+            // The source's own mirror of the topic, if it has copied it from a further cluster.
             let further = mirrored.get(&source_name);
-            check_renaming(context, &opened.link, (name, &plan.mirror), &live, further)?;
-            let theirs =
-                answer.topics.remove(&source_name).unwrap_or_else(silent).map_err(unanswered)?;
+            check_renaming(context, &opened.link, name, &plan.mirror, &live, further)?;
+
+            let theirs = match answer.topics.remove(&source_name) {
+                Some(settings) => settings,
+                None => Err(ClientError::Protocol("The source returned no settings.".to_owned())),
+            };
+            let theirs = theirs.map_err(source_error)?;
             check_storage(&source_name, &theirs, &opened.link)?;
             if rules.copies_masks(&theirs) {
-                let incomplete = lacking.as_ref().map(|it| &it.incomplete);
+                let incomplete = lacking.as_ref().map(|lacking| &lacking.incomplete);
                 check_masks(name, &theirs, config.has_authorizer(), incomplete)?;
             }
             if plan.mirror.generation == 0 && opened.link.is_on(SCHEMAS) {
-                check_conflicts(name, &theirs, lacking.iter().flat_map(|it| &it.conflicts))?;
+                check_conflicts(
+                    name,
+                    &theirs,
+                    lacking.iter().flat_map(|lacking| &lacking.conflicts),
+                )?;
             }
+
             if image.topics.id(name).is_some() {
                 // Never shortens retention yet: until compared with the source's, the local records may be the only
                 // ones.
@@ -72,18 +87,23 @@ pub(super) async fn plan_all(
                 plan.settings = rules.changes(&theirs, ours, Extent::NoLoss);
                 return Ok(plan);
             }
-            let key = theirs.get(ENCRYPTION_KEY).map_or(&key_of_all, |it| &it.value);
+
+            // The topic will be created.
+            let key = theirs.get(ENCRYPTION_KEY).map_or(&default_key, |setting| &setting.value);
             if opened.link.topic_settings().all(|(key, _)| key != ENCRYPTION_KEY) {
                 check_encryption(name, key, config.log_encryption_key())?;
             }
             plan.settings = rules.first(&theirs);
-            // The id may have been in use here if it has come from here, and it names objects in a bucket that both
-            // clusters may share.
+            // The new topic gets the source's id, unless the id may have been in use here, or it
+            // names objects in a bucket that both clusters may share.
             plan.keeps_id = plan.mirror.source_cluster != context.cluster_id
                 && plan.mirror.source_name.is_none()
-                && further.is_none_or(|it| it.mirror.source_cluster != context.cluster_id)
-                && remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())).is_none();
-            plan.mirror.generation = further.map_or(0, |it| it.mirror.generation.saturating_add(1));
+                && further
+                    .is_none_or(|further| further.mirror.source_cluster != context.cluster_id)
+                && remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str()))
+                    .is_none();
+            plan.mirror.generation =
+                further.map_or(0, |further| further.mirror.generation.saturating_add(1));
             Ok(plan)
         }));
     }
@@ -92,44 +112,52 @@ pub(super) async fn plan_all(
 
 /// The topics that a link mirrors now under another name: their names here, by those at the source.
 pub(super) fn live_names(image: &Image, link: &str) -> BTreeMap<String, String> {
-    let live =
-        mirrors::mirrors(image).filter(|(_, it)| it.link == link && it.phase != Phase::Stopped);
-    live.filter_map(|(topic, mirror)| Some((mirror.source_name?, topic.name.to_string()))).collect()
+    mirrors::mirrors(image)
+        .filter(|(_, mirror)| mirror.link == link && mirror.phase != Phase::Stopped)
+        .filter_map(|(topic, mirror)| Some((mirror.source_name?, topic.name.to_string())))
+        .collect()
 }
 
-/// Refuses a second copy of a topic, and one that would go round in a circle under ever longer names. `further` is the
-/// source's own mirror state of the topic.
+/// On a link with a prefix, refuses a second copy of a topic, an internal topic, and a topic whose
+/// records would go round in a circle under ever longer names.
+///
+/// `live` has the result of [`live_names`], and `further` the source's own mirror state of the
+/// topic.
 fn check_renaming(
     context: &Context,
     link: &Link,
-    (name, mirror): (&str, &Mirror),
+    name: &str,
+    mirror: &Mirror,
     live: &BTreeMap<String, String>,
     further: Option<&Described>,
 ) -> Result<(), ApiError> {
     let Some((prefix, theirs)) = link.prefix().zip(mirror.source_name.as_ref()) else {
         return Ok(());
     };
-    let is_from_here = |it: &Mirror| it.source_cluster == context.cluster_id;
-    let has_passed =
-        |it: &Mirror| it.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix));
-    let further = further.map(|it| &it.mirror).filter(|it| it.phase != Phase::Stopped);
+
+    let is_from_here = |mirror: &Mirror| mirror.source_cluster == context.cluster_id;
+    let further =
+        further.map(|further| &further.mirror).filter(|further| further.phase != Phase::Stopped);
+    // An earlier name with this link's prefix shows that the records have passed through here.
+    let is_circular = is_from_here(mirror)
+        || further.is_some_and(|further| {
+            is_from_here(further)
+                || further.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix))
+        });
+
     let why = match live.get(theirs).filter(|other| *other != name) {
         Some(other) => format!("is mirrored into '{other}': stop that first"),
         None if theirs.starts_with("__") => "is internal".to_owned(),
-        None if is_from_here(mirror)
-            || further.is_some_and(|it| is_from_here(it) || has_passed(it)) =>
-        {
-            "has its records from this cluster".to_owned()
-        }
+        None if is_circular => "has its records from this cluster".to_owned(),
         None => return Ok(()),
     };
     Err(refused(format!("The source's topic '{theirs}' {why}.")))
 }
 
 /// Whether the records of the topic `name` may have the schemas of `subject`.
-fn needs(name: &str, theirs: &Theirs, subject: &str) -> bool {
+fn uses_subject(name: &str, theirs: &Theirs, subject: &str) -> bool {
     let settings: ConfigMap =
-        theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect_map();
+        theirs.iter().map(|(key, setting)| (key.clone(), setting.value.clone())).collect_map();
     masks::depends_on(name, &settings, subject.rsplit(':').next().unwrap_or_default())
 }
 
@@ -139,12 +167,13 @@ fn check_conflicts<'a>(
     theirs: &Theirs,
     mut conflicts: impl Iterator<Item = &'a String>,
 ) -> Result<(), ApiError> {
-    conflicts.find(|subject| needs(name, theirs, subject)).map_or(Ok(()), |subject| {
-        Err(refused(format!(
-            "The schemas of '{subject}' conflict with others in this cluster, so '{name}' would be decoded wrongly. \
+    let Some(subject) = conflicts.find(|subject| uses_subject(name, theirs, subject)) else {
+        return Ok(());
+    };
+    Err(refused(format!(
+        "The schemas of '{subject}' conflict with others in this cluster, so '{name}' would be decoded wrongly. \
              A link with {PREFIX} keeps the schemas of its source apart."
-        )))
-    })
+    )))
 }
 
 /// The default encryption key for all topics, if the source runs Vltava. Earlier releases omit it when they describe a
@@ -153,14 +182,16 @@ async fn encryption_key(source: &mut Cluster) -> Option<String> {
     let id = source.nodes().next()?.id;
     let request = describe_request(BROKER, [id], Scope::Keys(&["log.encryption.key"]));
     let connection = source.node(id).await.ok()?;
-    identity::is_vltava(&connection).await.ok().filter(|is_own| *is_own)?;
+    if !identity::is_vltava(&connection).await.ok()? {
+        return None;
+    }
     let mut answer = connection.ask(&request).await.ok()?;
     answer.results.pop()?.configs.pop()?.value
 }
 
 /// Refuses a topic whose records are in object storage at the source, unless the link allows it.
 fn check_storage(name: &str, theirs: &Theirs, link: &Link) -> Result<(), ApiError> {
-    match remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())) {
+    match remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str())) {
         Some(kind) if !link.filter("remote.topics").matches(name) => Err(refused(format!(
             "Topic '{name}' is {kind} at the source. Unless it is tiered here, its mirror keeps all records on this \
              cluster's disks, and a failback may be impossible. To accept that, name it in {REMOTE_TOPICS} of the \
@@ -178,7 +209,9 @@ fn check_masks(
     has_authorizer: bool,
     incomplete: Result<&BTreeSet<String>, &String>,
 ) -> Result<(), ApiError> {
-    let why = match incomplete.map(|all| all.iter().find(|subject| needs(name, theirs, subject))) {
+    let why = match incomplete
+        .map(|subjects| subjects.iter().find(|subject| uses_subject(name, theirs, subject)))
+    {
         _ if !has_authorizer => format!(
             "this cluster has no authorizer. To mirror it without masks, name {MASKED_TAGS} in \
              mirror.topic.properties.exclude."

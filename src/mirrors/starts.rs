@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::asking::{self, first};
-use crate::comparing::lose_tail;
+use crate::asking::{self, first_batch};
+use crate::comparing::report_lost_tail;
 use crate::copying::append;
 use crate::cutting::{self, Cut};
 use crate::fetching::Job;
-use crate::leading::{Halt, Led};
+use crate::leading::{Halt, LedPartition};
 use crate::retention::{self, Retention};
 use crate::source::Plan;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
@@ -31,16 +31,19 @@ use vltava_runtime::faults::is_planted;
 pub(super) struct Policies(BTreeMap<TopicId, bool>);
 
 impl Policies {
+    /// Whether the partition's topic deletes what the source deletes: the link syncs the retention
+    /// settings, and the source retains at least as much as this cluster.
     async fn follows(
         &mut self,
         context: &Context,
         connection: &Connection,
-        led: &Led,
+        led: &LedPartition,
     ) -> Result<bool, Halt> {
-        if let Some(known) = self.0.get(&led.replica.id.topic_id) {
-            return Ok(*known);
+        if let Some(follows) = self.0.get(&led.replica.id.topic_id) {
+            return Ok(*follows);
         }
-        let ours = Retention::of(&led.replica.settings().config);
+
+        let ours = Retention::from_log_config(&led.replica.settings().config);
         let follows = retention::is_copied(&led.link(context))
             && asking::retention(connection, led.source_name())
                 .await?
@@ -64,25 +67,31 @@ pub(super) struct Start {
 }
 
 impl Start {
+    /// Notes the log start offset from a fetch response.
     pub(super) fn see(&mut self, start: Offset) {
         self.found.get_or_insert(start);
         self.seen = start;
     }
 
     /// Whether [`Start::adopt`] has work: the source's log start has moved, or allowed deletions are committed now.
-    pub(super) fn is_due(&self, led: &Led) -> bool {
+    pub(super) fn is_due(&self, led: &LedPartition) -> bool {
         led.replica.open_view().is_some_and(|view| {
             let start = view.log_start_offset();
             self.seen > self.decided.max(start) || self.allowed.min(view.high_watermark()) > start
         })
     }
 
-    /// Deletes the records that the source has deleted, as far as they are committed.
+    /// Follows the source's log start offset, and deletes the local records before it as far as
+    /// they are committed.
+    ///
+    /// A start that was seen to move is a deletion, and is simply followed. One that was already
+    /// there on connecting may be data loss. It is followed only if the link follows losses, after
+    /// a backup.
     pub(super) async fn adopt(
         &mut self,
         context: &Context,
         connection: &Connection,
-        led: &Led,
+        led: &LedPartition,
         policies: &mut Policies,
     ) -> Result<(), Halt> {
         let start = self.seen;
@@ -96,7 +105,11 @@ impl Start {
                 && policies.follows(context, connection, led).await?
             {
                 let cut = led.with_log(move |_, log| {
-                    Ok(Cut::at(log, start.min(log.view().high_watermark()), log.log_end_offset()))
+                    Ok(Cut::between(
+                        log,
+                        start.min(log.view().high_watermark()),
+                        log.log_end_offset(),
+                    ))
                 });
                 cutting::begin(context, led, cut.await?).await?;
             } else {
@@ -105,15 +118,23 @@ impl Start {
             }
             self.decided = start;
         }
+
         let allowed = self.allowed;
-        let deleting = led.with_log(move |_, log| {
+        led.with_log(move |_, log| {
             log.delete_records(allowed.min(log.view().high_watermark()))?;
             Ok(())
-        });
-        deleting.await
+        })
+        .await
     }
 
-    /// Handles a local log whose end, `end`, is outside the source's range of offsets.
+    /// Handles `OFFSET_OUT_OF_RANGE` for a local log that ends at `end`, and returns the resulting
+    /// halt.
+    ///
+    /// If the source's log is shorter, it has lost records. If it starts later, it has deleted
+    /// records before they were mirrored. The local log then restarts at the source's start if it
+    /// is empty or follows deletions. Otherwise it keeps its records and continues after a gap,
+    /// unless it is compacted or has an open transaction, which the missed records may have
+    /// affected.
     pub(super) async fn realign(
         &self,
         context: &Context,
@@ -124,15 +145,16 @@ impl Start {
         let start = asking::offset(connection, job, EARLIEST).await?;
         let latest = asking::offset(connection, job, LATEST).await?;
         if latest < end {
-            return lose_tail(context, connection, job, latest..end).await;
+            return report_lost_tail(context, connection, job, latest..end).await;
         }
         if start <= end {
             return Err(ErrorCode::OffsetOutOfRange.into());
         }
+
         let led = &job.led;
         let now = context.clock.now();
         let as_of = context.partitions.deletions().expiry_time(&context.clock);
-        let looking = led.with_log(move |_, log| {
+        let inspecting = led.with_log(move |_, log| {
             // Applies local retention first: after a long mirror pause, it often leaves no records to keep.
             if let Some(as_of) = as_of {
                 log.retain_as_of(as_of, now)?;
@@ -140,7 +162,8 @@ impl Start {
             let is_empty = log.log_start_offset() == log.log_end_offset();
             Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
         });
-        let (is_empty, needs_all) = looking.await?;
+        let (is_empty, needs_every_record) = inspecting.await?;
+
         let why = format!(
             "The source has deleted the offsets {end} to {} before they were mirrored.",
             start - 1
@@ -150,19 +173,25 @@ impl Start {
                 "{why} The mirror waits while deletions are paused."
             )));
         }
+
         let halt = if is_empty
             || is_planted("mirror-adopts-start")
             || (self.found.is_some()
                 && Policies::default().follows(context, connection, led).await?)
         {
             led.move_end(context, start).await
-        } else if needs_all {
+        } else if needs_every_record {
             let why = format!("{why} They may have had tombstones, or the end of a transaction.");
-            return Ok(led.must_cut(Point::NOTHING, &why, led.link(context).is_on(FOLLOW_LOSSES)));
+            return Ok(led.require_truncation(
+                Point::NOTHING,
+                &why,
+                led.link(context).is_on(FOLLOW_LOSSES),
+            ));
         } else {
             skip(context, connection, job, end, start..latest).await?;
             Halt::Problem(why.clone())
         };
+
         if end > 0 {
             tracing::warn!(partition = %led.replica.name, %why, "the mirror has missed records");
             led.progress.lock().missed += start - end;
@@ -170,8 +199,11 @@ impl Start {
         Ok(halt)
     }
 
-    /// The number of offsets at the source's start that the local log lacks; none if it has all. The partition fails
-    /// unless retention explains them: the source's, or the local one where the link excludes those settings.
+    /// Checks before a stop that the local log has the source's first records. Returns the number
+    /// of offsets that it lacks, or `None` if it has all.
+    ///
+    /// The partition fails unless retention explains the missing records: the source's, or the
+    /// local one where the link excludes those settings.
     pub(super) async fn verify(
         &self,
         context: &Context,
@@ -184,17 +216,22 @@ impl Start {
         if !(0..start).contains(&self.seen) {
             return Ok(None);
         }
+
         let mut written_at = None;
         // Takes the time of the newest missing batch, or of the oldest if compaction has left a gap there.
         for offset in [start - 1, self.seen] {
-            if written_at.is_none() {
-                let bytes = asking::batch(connection, job, offset).await?;
-                let header = first(&bytes).map(|batch| *batch.header());
-                written_at = header.filter(|it| it.base_offset < start).map(|it| it.max_timestamp);
+            let bytes = asking::batch(connection, job, offset).await?;
+            let header = first_batch(&bytes).map(|batch| *batch.header());
+            written_at = header
+                .filter(|header| header.base_offset < start)
+                .map(|header| header.max_timestamp);
+            if written_at.is_some() {
+                break;
             }
         }
         let Some(written_at) = written_at else { return Ok(None) };
-        let ours = Retention::of(&led.replica.settings().config);
+
+        let ours = Retention::from_log_config(&led.replica.settings().config);
         let theirs = asking::retention(connection, led.source_name()).await?;
         let expected = ours.after_copy(theirs.unwrap_or(ours), &led.link(context));
         if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
@@ -205,13 +242,13 @@ impl Start {
             self.seen,
             start - 1
         );
-        Err(led.must_cut(Point::NOTHING, &why, false))
+        Err(led.require_truncation(Point::NOTHING, &why, false))
     }
 }
 
 /// Adds the source's log start offsets to the plan for the existing topic `name`, if the link would delete the older
 /// records.
-pub(super) async fn plan_heads(
+pub(super) async fn plan_start_offsets(
     context: &Context,
     image: &Image,
     source: &mut Cluster,
@@ -222,25 +259,31 @@ pub(super) async fn plan_heads(
     if keeps_nothing || is_planted("mirror-adopts-start") {
         return Ok(());
     }
+
     let link = mirrors::link(image, &plan.mirror.link).unwrap_or_default();
     if !retention::is_copied(&link) {
-        let own = image.configs.topic(name).cloned().unwrap_or_default();
-        let ours = Retention::of(&LogConfig::lenient(&context.config.load(), &own));
-        let theirs = Retention::of_answer(
-            source.ask(&Retention::question(plan.mirror.name_at_source(name))).await?,
+        let overrides = image.configs.topic(name).cloned().unwrap_or_default();
+        let ours =
+            Retention::from_log_config(&LogConfig::lenient(&context.config.load(), &overrides));
+        let theirs = Retention::from_response(
+            source.ask(&Retention::describe_request(plan.mirror.name_at_source(name))).await?,
         );
         if !theirs.is_some_and(|theirs| ours.after_copy(theirs, &link).keeps_less(ours)) {
             return Ok(());
         }
     }
+
     let name = plan.mirror.name_at_source(name);
-    let places = (0..).take(plan.keep.len()).map(|number| TopicPartition::new(name, number));
-    let times = places.map(|place| (place, EARLIEST)).collect_map();
+    let times = (0..)
+        .take(plan.keep.len())
+        .map(|number| (TopicPartition::new(name, number), EARLIEST))
+        .collect_map();
     let mut starts = offsets::list_offsets(source, &times, 0).await?;
-    for (stored, place) in plan.keep.iter_mut().zip(times.keys()) {
-        let missing =
-            || ClientError::Protocol(format!("The source returned no start offset for {place}."));
-        stored.keep_from = Some(starts.remove(place).ok_or_else(missing)??);
+    for (stored, partition) in plan.keep.iter_mut().zip(times.keys()) {
+        let start = starts.remove(partition).ok_or_else(|| {
+            ClientError::Protocol(format!("The source returned no start offset for {partition}."))
+        })?;
+        stored.keep_from = Some(start?);
     }
     Ok(())
 }
@@ -259,6 +302,8 @@ async fn skip(
     }
     // Fetches the first batch after the gap, which may begin before the source's log start offset.
     let batch = asking::batch(connection, job, offsets.start).await?;
-    job.led.appending(move |led, log| append(led, log, (end, offsets.end), &batch, now)).await?;
+    job.led
+        .with_log_for_append(move |led, log| append(led, log, end, offsets.end, &batch, now))
+        .await?;
     Ok(())
 }

@@ -10,11 +10,13 @@ use vltava_protocol::mirrors::state::Stored;
 use vltava_protocol::mirrors::switch::{EPOCH_JUMP, Stage, Switch};
 use vltava_requests::api::context::Context;
 
-/// Notes that a partition can take over in `switch`, once its leader epoch is far above the source's.
+/// Checks that a partition can take over in `switch`, and notes that in its progress. Its leader
+/// epoch must be far above the source's, and it must have the source's first records.
 pub(super) async fn check_for_switch(
     context: &Context,
     connection: &Connection,
-    (job, start): (&Job, &Start),
+    job: &Job,
+    start: &Start,
     switch: &Switch,
 ) -> Result<(), Halt> {
     let led = &job.led;
@@ -24,7 +26,7 @@ pub(super) async fn check_for_switch(
     }
     if switch.stage == Stage::Awaiting && led.progress.lock().checked_for != checked {
         if led.leader_epoch - job.source_epoch < EPOCH_JUMP / 2 {
-            return Err(led.raise(job.source_epoch + EPOCH_JUMP));
+            return Err(led.request_new_epoch(job.source_epoch + EPOCH_JUMP));
         }
         start.verify(context, connection, job).await?;
     }
@@ -32,12 +34,16 @@ pub(super) async fn check_for_switch(
     Ok(())
 }
 
-/// Reports that a caught-up partition can stop, or returns the reason why it must wait. Its log was compared with the
-/// source's when the stop began, since a change of the mirror's phase resets the fetch state.
-pub(super) async fn offer(
+/// Checks whether a caught-up partition can stop. If so, the error is its stop report. Otherwise
+/// the result says why it must wait.
+///
+/// Its log was compared with the source's when the stop began, since a change of the mirror's phase
+/// resets the fetch state.
+pub(super) async fn check_for_stop(
     context: &Context,
     connection: &Connection,
-    (job, start): (&Job, &Start),
+    job: &Job,
+    start: &Start,
 ) -> Result<&'static str, Halt> {
     if masked::needs_consent(context, &job.led) {
         return Ok(masked::NEEDS_CONSENT);

@@ -5,7 +5,7 @@
 use tokio::time::{Duration, Instant};
 
 use crate::asking;
-use crate::leading::{Halt, Led};
+use crate::leading::{Halt, LedPartition};
 use crate::retention::Retention;
 use vltava_client::Connection;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
@@ -17,7 +17,7 @@ use vltava_requests::api::context::Context;
 /// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
 const REPORT_MIN_MS: Millis = 300_000;
 /// How long the source's settings are cached.
-const KNOWN: Duration = Duration::from_secs(10);
+const SETTINGS_CACHE_TIME: Duration = Duration::from_secs(10);
 
 /// The latest wall-clock time up to which all records are mirrored. It is reported periodically, for the next leader.
 #[derive(Debug, Default)]
@@ -42,7 +42,9 @@ impl CaughtUp {
         self.at
     }
 
-    /// Records that the source's log ended at `source_end` at `time` or later. True if an earlier `goal` is reached.
+    /// Notes that the source's log ended at `source_end` at `time` or later, while the local log is
+    /// `committed` up to the given offset. Returns true if that reaches the goal, and so moves the
+    /// time.
     fn note(&mut self, source_end: Offset, time: Millis, committed: Offset) -> bool {
         let open = self.goal.filter(|(end, _)| committed < source_end && *end <= source_end);
         let (end, since) = open.unwrap_or((source_end, time));
@@ -56,8 +58,10 @@ impl CaughtUp {
 
     fn is_report_due(&self, stored: Option<Millis>, tombstones_ms: Millis) -> bool {
         let interval_ms = (tombstones_ms / 4).max(REPORT_MIN_MS);
-        let known = stored.max(self.reported);
-        self.at.is_some_and(|at| known.is_none_or(|known| at.saturating_sub(known) > interval_ms))
+        let last_reported = stored.max(self.reported);
+        self.at.is_some_and(|at| {
+            last_reported.is_none_or(|last_reported| at.saturating_sub(last_reported) > interval_ms)
+        })
     }
 }
 
@@ -66,15 +70,16 @@ impl CaughtUp {
 pub(super) struct Guard {
     /// Whether the log was empty when it was compared with the source's, and has not caught up since.
     is_first_copy: bool,
+    /// The source's retention settings, and when they were fetched.
     theirs: Option<(Instant, Retention)>,
 }
 
-fn is_empty(led: &Led) -> bool {
+fn is_empty(led: &LedPartition) -> bool {
     led.replica.open_view().is_some_and(|view| view.log_start_offset() == view.log_end_offset())
 }
 
 impl Guard {
-    pub(super) fn new(led: &Led, now: Millis) -> Self {
+    pub(super) fn new(led: &LedPartition, now: Millis) -> Self {
         let is_first_copy = is_empty(led);
         if is_first_copy {
             let caught_up = &mut led.progress.lock().caught_up;
@@ -86,7 +91,12 @@ impl Guard {
 
     /// Records the source's end offset from a fetch sent at `asked_at`. True if the partition must report its
     /// [`CaughtUp`].
-    pub(super) fn note(&mut self, led: &Led, source_end: Offset, asked_at: Millis) -> bool {
+    pub(super) fn note(
+        &mut self,
+        led: &LedPartition,
+        source_end: Offset,
+        asked_at: Millis,
+    ) -> bool {
         let Some(view) = led.replica.open_view() else { return false };
         let caught_up = &mut led.progress.lock().caught_up;
         if caught_up.note(source_end, asked_at, view.high_watermark()) {
@@ -95,40 +105,50 @@ impl Guard {
         must_report(led, caught_up)
     }
 
-    /// Succeeds if the `records` that were fetched for the offset `end` may be appended.
+    /// Checks that the `records` that were fetched at the offset `end` may be appended.
+    ///
+    /// Gaps in the offsets show that the source has compacted them. If the mirror has been behind
+    /// for longer than the source keeps tombstones, it may have missed one, and must be copied
+    /// again.
     pub(super) async fn check(
         &mut self,
         context: &Context,
         connection: &Connection,
-        led: &Led,
-        (end, records): (Offset, &[u8]),
+        led: &LedPartition,
+        end: Offset,
+        records: &[u8],
     ) -> Result<(), Halt> {
         let now = context.clock.now();
         if is_empty(led) {
             *self = Self { theirs: self.theirs, ..Self::new(led, now) };
             // Reports the caught-up time before the first record: a later report would interrupt the initial mirroring.
             let is_due = must_report(led, &led.progress.lock().caught_up);
-            return if is_due { Err(led.raise(0)) } else { Ok(()) };
+            return if is_due { Err(led.request_new_epoch(0)) } else { Ok(()) };
         }
+
         if end_of_gaps(records, end).is_none()
             || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones")
         {
             return Ok(());
         }
-        let ours = Retention::of(&led.replica.settings().config);
-        let theirs = match self.theirs.filter(|(asked_at, _)| asked_at.elapsed() < KNOWN) {
-            Some((_, theirs)) => theirs,
-            None => {
-                let theirs = asking::retention(connection, led.source_name()).await?;
-                self.theirs.insert((Instant::now(), theirs.unwrap_or(ours))).1
-            }
-        };
+
+        let ours = Retention::from_log_config(&led.replica.settings().config);
+        let theirs =
+            match self.theirs.filter(|(asked_at, _)| asked_at.elapsed() < SETTINGS_CACHE_TIME) {
+                Some((_, theirs)) => theirs,
+                None => {
+                    let theirs = asking::retention(connection, led.source_name()).await?;
+                    self.theirs.insert((Instant::now(), theirs.unwrap_or(ours))).1
+                }
+            };
+
         let behind_ms = now.saturating_sub(led.progress.lock().caught_up.at.unwrap_or(0));
         if !outlasts(behind_ms, theirs.tombstones_ms, self.is_first_copy)
             || !(ours.compacts || theirs.compacts)
         {
             return Ok(());
         }
+
         let hint = if self.is_first_copy { " Raise that setting for the first copy." } else { "" };
         let why = format!(
             "It has been behind for up to {} s, longer than the source's delete.retention.ms, and may have missed \
@@ -137,11 +157,11 @@ impl Guard {
         );
         // No automatic truncation during the initial mirroring: starting over would take just as long.
         let is_allowed = !self.is_first_copy && led.link(context).is_on(FOLLOW_LOSSES);
-        Err(led.must_cut(Point::NOTHING, &why, is_allowed))
+        Err(led.require_truncation(Point::NOTHING, &why, is_allowed))
     }
 }
 
-fn must_report(led: &Led, caught_up: &CaughtUp) -> bool {
+fn must_report(led: &LedPartition, caught_up: &CaughtUp) -> bool {
     let settings = led.replica.settings();
     settings.log.compact
         && caught_up.is_report_due(led.stored.caught_up_at, settings.log.delete_retention_ms)

@@ -24,144 +24,194 @@ const PAIRS_MAX: usize = 10_000_000;
 async fn may_have_groups(source: &mut Cluster) -> Result<bool, ClientError> {
     const KEYS: [&str; 2] = ["authorizer.groups.enable", "authorizer.class.name"];
     let id = source.node_ids().await?.first().copied().unwrap_or_default().to_string();
-    let Ok(found) = settings::values(source, BROKER, &id, &KEYS).await else { return Ok(true) };
-    let [enabled, class] = KEYS.map(|key| found.get(key).cloned().flatten().unwrap_or_default());
+    let Ok(values) = settings::values(source, BROKER, &id, &KEYS).await else { return Ok(true) };
+    let [enabled, class] = KEYS.map(|key| values.get(key).cloned().flatten().unwrap_or_default());
     Ok(enabled.trim().eq_ignore_ascii_case("true") || class.contains("confluent"))
 }
 
-/// The source's ACLs that the filter wants, and its denials that will not hold here. The flag says
-/// whether groups count in either cluster.
-async fn wanted_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool), ClientError> {
+/// The source's ACLs, divided by what the sync does with them.
+struct SourceAcls {
+    /// The ACLs that the link's filter selects.
+    wanted: Vec<Acl>,
+    /// The DENY entries that will not hold in this cluster. Grants that they restrict must not be
+    /// copied.
+    ineffective_denials: Vec<Acl>,
+    /// Whether either cluster applies ACLs for groups and roles to their members.
+    groups_count: bool,
+}
+
+/// Reads the source's ACLs, and finds those to copy and the denials that will not hold here.
+async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
     let has_groups = round.context.config.load().authorizer_groups_enable();
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
     let groups_count =
         has_groups || (names_groups && Box::pin(may_have_groups(&mut round.source)).await?);
+
     let image = round.context.image();
+    // The roles that have members at the source which they lack here.
+    let incomplete_roles: BTreeSet<String> = theirs
+        .iter()
+        .filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl))
+        .filter_map(Acl::bound_role)
+        .map(|role| format!("{ROLE}{role}"))
+        .collect();
+
     let filter = round.link.filter("acls");
     let mut wanted = Vec::new();
-    let mut left_out = Vec::new();
-    let lacking =
-        theirs.iter().filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl));
-    let incomplete_roles: BTreeSet<String> =
-        lacking.filter_map(Acl::bound_role).map(|role| format!("{ROLE}{role}")).collect();
+    let mut ineffective_denials = Vec::new();
     for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none() && !acl.is_of_tags()) {
         // A denial for a role holds only for those who have the role here too.
         let holds_here = has_groups && !incomplete_roles.contains(&acl.principal);
         if groups_count && acl.is_group_denial() && !holds_here {
-            left_out.push(acl.clone());
+            ineffective_denials.push(acl.clone());
         }
         if machine::is_acl_wanted(&acl, &filter) {
             round.outcome.seen += 1;
             wanted.push(acl);
         } else if acl.permission_type == DENY && !image.acls.contains(&acl) {
-            left_out.push(acl);
+            ineffective_denials.push(acl);
         }
     }
-    Ok((wanted, left_out, groups_count))
+    Ok(SourceAcls { wanted, ineffective_denials, groups_count })
 }
 
-/// The items to copy, and the copies to remove. `name` gives the parts that make an item.
+/// Compares the source's items, `theirs`, with `ours`. Returns the items to copy, and the copies to
+/// remove. `identify` encodes the fields that identify an item.
 async fn differences<T>(
     round: &mut Round<'_>,
     part: Part,
-    both: [Vec<T>; 2],
-    name: fn(&T) -> String,
-) -> Result<[Vec<T>; 2], String> {
-    let [theirs, ours] = both
-        .map(|all| all.into_iter().map(|it| (fingerprint(name(&it).as_bytes()), it)).collect_map());
-    let names = |all: &BTreeMap<String, T>| all.keys().cloned().collect();
-    let [missing, gone] = round.trace(part, &names(&theirs), &names(&ours)).await?;
-    Ok([(theirs, missing), (ours, gone)]
-        .map(|(mut all, some)| some.iter().filter_map(|it| all.remove(it)).collect()))
+    theirs: Vec<T>,
+    ours: Vec<T>,
+    identify: fn(&T) -> String,
+) -> Result<(Vec<T>, Vec<T>), String> {
+    let by_fingerprint = |items: Vec<T>| -> BTreeMap<String, T> {
+        items.into_iter().map(|item| (fingerprint(identify(&item).as_bytes()), item)).collect_map()
+    };
+    let mut theirs = by_fingerprint(theirs);
+    let mut ours = by_fingerprint(ours);
+
+    let [missing, gone] = round
+        .trace(part, &theirs.keys().cloned().collect(), &ours.keys().cloned().collect())
+        .await?;
+    let missing = missing.iter().filter_map(|key| theirs.remove(key)).collect();
+    let gone = gone.iter().filter_map(|key| ours.remove(key)).collect();
+    Ok((missing, gone))
 }
 
+/// Copies the source's ACLs that the link's filter selects, and removes the copies whose original
+/// is gone. The order of the changes makes sure that this cluster never allows more than the
+/// source.
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
-    let (wanted, left_out, groups_count) = wanted_acls(round).await.map_err(at_source)?;
+    let SourceAcls { wanted, ineffective_denials, groups_count } =
+        read_source_acls(round).await.map_err(at_source)?;
     let image = round.context.image();
     let filter = round.link.filter("acls");
-    let ours = image.acls.by_id().values().filter(|acl| machine::is_acl_wanted(acl, &filter));
-    let name = |acl: &Acl| encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]));
-    let [missing, mut gone] =
-        differences(round, Part::Acls, [wanted, ours.map(|acl| Acl::clone(acl)).collect()], name)
-            .await?;
+    let ours = image
+        .acls
+        .by_id()
+        .values()
+        .filter(|acl| machine::is_acl_wanted(acl, &filter))
+        .map(|acl| Acl::clone(acl))
+        .collect();
+    let identify =
+        |acl: &Acl| encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]));
+    let (missing, mut gone) = differences(round, Part::Acls, wanted, ours, identify).await?;
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
+
     // Creates DENY ACLs first: an ALLOW without the DENY that narrows it would allow more than the source does.
     create_acls(round, &denials).await?;
     if round.outcome.problem.is_some() {
         return Ok(());
     }
+
     // For the same reason, grants are removed before denials.
     gone.sort_by_key(|acl| acl.permission_type == DENY);
-    for some in gone.chunks(BATCH) {
+    for chunk in gone.chunks(BATCH) {
         let deleted: Vec<_> =
-            acls::delete(&mut round.here, some.iter().cloned().map(acls::exactly).collect())
+            acls::delete(&mut round.here, chunk.iter().cloned().map(acls::exactly).collect())
                 .await
-                .and_then(|all| all.into_iter().collect())
+                .and_then(|results| results.into_iter().collect())
                 .map_err(in_this_cluster)?;
         round.outcome.copied += deleted.len() as u64;
     }
-    if grants.len().saturating_mul(left_out.len()) > PAIRS_MAX {
+
+    // Hold back each grant that the source restricts by a denial that will not hold here.
+    if grants.len().saturating_mul(ineffective_denials.len()) > PAIRS_MAX {
         return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
     }
     grants.retain(|grant| {
-        let denial = left_out.iter().find(|denial| machine::narrows(denial, grant, groups_count));
+        let denial =
+            ineffective_denials.iter().find(|denial| machine::narrows(denial, grant, groups_count));
         if let Some(denial) = denial {
-            let name = &denial.resource_name;
-            let why = if groups_count && denial.is_group_denial() {
-format!(
-                    "The DENY entry of {} on '{name}' restricts this grant, and would not hold here. It needs \
-                     authorizer.groups.enable, the filter's consent, and for a role the source's members.",
-                    denial.principal
-                )
-} else {
-format!(
-                    "The ACL filter excludes the DENY entry on '{name}' that restricts this grant."
-                )
-};
-            round.fail(&grant.resource_name, why);
+            round.fail(&grant.resource_name, why_held_back(denial, groups_count));
         }
         denial.is_none()
     });
     create_acls(round, &grants).await
 }
 
+/// Explains why a grant that `denial` restricts is not copied.
+fn why_held_back(denial: &Acl, groups_count: bool) -> String {
+    let name = &denial.resource_name;
+    if groups_count && denial.is_group_denial() {
+        format!(
+            "The DENY entry of {} on '{name}' restricts this grant, and would not hold here. It needs \
+             authorizer.groups.enable, the filter's consent, and for a role the source's members.",
+            denial.principal
+        )
+    } else {
+        format!("The ACL filter excludes the DENY entry on '{name}' that restricts this grant.")
+    }
+}
+
 async fn create_acls(round: &mut Round<'_>, acls: &[Acl]) -> Ended {
-    for some in acls.chunks(BATCH) {
-        let request = acls::create_request(some.to_vec());
+    for chunk in acls.chunks(BATCH) {
+        let request = acls::create_request(chunk.to_vec());
         let results = round.here.ask(&request).await.map_err(in_this_cluster)?.results;
-        for (acl, result) in some.iter().zip(results) {
+        for (acl, result) in chunk.iter().zip(results) {
             round.count(&acl.resource_name, result.error_code, result.error_message);
         }
     }
     Ok(())
 }
 
+/// Copies the source's client quotas value by value, and removes the copies whose original is gone.
 pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
-    let found =
+    let described =
         quotas::describe(&mut round.source, &Default::default()).await.map_err(at_source)?;
-    let theirs = found
-        .into_iter()
-        .map(|it| (it.entity.into_iter().collect_map(), it.values.into_iter().collect_map()));
+    let theirs = described.into_iter().map(|quota| {
+        (quota.entity.into_iter().collect_map(), quota.values.into_iter().collect_map())
+    });
     let image = round.context.image();
     let ours = image
         .client_quotas
         .iter()
         .map(|(entity, values)| (QuotaEntity::clone(entity), QuotaMap::clone(values)));
-    let both = [machine::single_quotas(theirs), machine::single_quotas(ours)];
-    round.outcome.seen = BTreeSet::from_iter(both[0].iter().map(|it| &it.0)).len() as u64;
-    let [missing, gone] = differences(round, Part::Quotas, both, encode).await?;
-    let each = machine::quota_changes(missing, gone).into_iter();
-    let changes = Vec::from_iter(each.map(|(entity, values)| Quota {
-        entity: entity.into_iter().collect(),
-        values: Vec::from_iter(values),
-    }));
-    for some in changes.chunks(BATCH) {
-        let request = quotas::alter_request(some.to_vec());
-        for one in round.here.ask(&request).await.map_err(in_this_cluster)?.entries {
-            let name = one.entity.into_iter().find_map(|part| part.entity_name);
-            round.count(name.as_deref().unwrap_or("<default>"), one.error_code, one.error_message);
+    let theirs = machine::single_quotas(theirs);
+    let ours = machine::single_quotas(ours);
+    let entities: BTreeSet<_> = theirs.iter().map(|(entity, ..)| entity).collect();
+    round.outcome.seen = entities.len() as u64;
+
+    let (missing, gone) = differences(round, Part::Quotas, theirs, ours, encode).await?;
+    let changes: Vec<_> = machine::quota_changes(missing, gone)
+        .into_iter()
+        .map(|(entity, values)| Quota {
+            entity: entity.into_iter().collect(),
+            values: Vec::from_iter(values),
+        })
+        .collect();
+
+    for chunk in changes.chunks(BATCH) {
+        let request = quotas::alter_request(chunk.to_vec());
+        for entry in round.here.ask(&request).await.map_err(in_this_cluster)?.entries {
+            let name = entry.entity.into_iter().find_map(|part| part.entity_name);
+            round.count(
+                name.as_deref().unwrap_or("<default>"),
+                entry.error_code,
+                entry.error_message,
+            );
         }
     }
     Ok(())

@@ -21,13 +21,15 @@ use vltava_protocol::wire::records::checksum;
 use vltava_runtime::pause::Pause;
 
 const GROUPS_MAX: usize = 1_000_000;
-/// The first version of OffsetFetch with several groups, and the last that names topics.
-const FETCH_VERSIONS: [i16; 2] = [8, 9];
+/// The first version of OffsetFetch that takes several groups.
+const MANY_GROUPS_VERSION: i16 = 8;
+/// The last version of OffsetFetch that names topics.
+const TOPIC_NAMES_VERSION: i16 = 9;
 
 /// The offsets of one group.
 pub(super) type Offsets = BTreeMap<TopicPartition, Committed>;
 /// The offsets of groups by their names.
-pub(super) type Found = BTreeMap<String, Result<Offsets, ClientError>>;
+pub(super) type OffsetsByGroup = BTreeMap<String, Result<Offsets, ClientError>>;
 
 /// The kinds of groups, distinguished by which requests read and write their offsets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,18 +53,22 @@ pub(super) struct Wanted<'a> {
     pub(super) except: Option<u32>,
 }
 
-/// The mark of offsets that are copied from `cluster`: with its records, or back to the cluster that has written those.
+/// The mark that is stored with offsets copied from `cluster`. `is_back` distinguishes offsets that
+/// return to the cluster that wrote the records from those that follow mirrored records.
 pub(super) fn origin(cluster: &str, is_back: bool) -> u32 {
     checksum(cluster.as_bytes()) << 2 | if is_back { 2 } else { 1 }
 }
 
-fn tags_of(origin: Option<u32>) -> UnknownTags {
+fn origin_tags(origin: Option<u32>) -> UnknownTags {
     let mut tags = UnknownTags::default();
-    origin.into_iter().for_each(|origin| tags.push(tag::ORIGIN, &origin.to_be_bytes()));
+    if let Some(origin) = origin {
+        tags.push(tag::ORIGIN, &origin.to_be_bytes());
+    }
     tags
 }
 
-/// Adds the groups that pass `filter`. After an error, `listed` has those of the brokers that have answered.
+/// Adds the cluster's groups that match `filter` to `listed`. After an error, it has the groups of
+/// the brokers that have answered.
 pub(super) async fn list(
     cluster: &mut Cluster,
     filter: &Filter,
@@ -74,6 +80,7 @@ pub(super) async fn list(
     let is_offline = partitions.any(|partition| partition.leader_id < 0);
     let code = if is_offline { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::None };
     let mut outcome = ClientError::check(code.code(), None);
+
     for broker in &metadata.brokers {
         outcome = outcome.and(list_at(cluster, broker.node_id, filter, listed).await);
     }
@@ -98,26 +105,30 @@ async fn list_at(
     ClientError::check(response.error_code, None)
 }
 
-/// The offsets of each of the groups `names`. A group that does not exist has none.
+/// Reads the offsets of each of the groups `names`, in the wanted topics. A group that does not
+/// exist has none.
 pub(super) async fn read(
     cluster: &mut Cluster,
     names: &[String],
     wanted: Wanted<'_>,
-) -> Result<Found, ClientError> {
-    let mut found = Found::new();
+) -> Result<OffsetsByGroup, ClientError> {
+    let mut found = OffsetsByGroup::new();
     if names.is_empty() {
         return Ok(found);
     }
+
     let version = cluster.any().await?.version_of::<OffsetFetchRequest>()?;
-    if wanted.kind == Kind::Consumer && version >= FETCH_VERSIONS[0] {
+    if wanted.kind == Kind::Consumer && version >= MANY_GROUPS_VERSION {
         let mut pause = Pause::until(cluster.deadline());
         let mut open = names.to_vec();
         while !open.is_empty() {
             read_many(cluster, &open, wanted, &mut found).await?;
-            let may_pass = |it: &Result<Offsets, ClientError>| {
-                it.as_ref().is_err_and(ClientError::is_retriable)
-            };
-            open.retain(|name| found.get(name).is_none_or(may_pass));
+            // Ask again for the groups without a result, and for those with a retriable error.
+            open.retain(|name| {
+                found
+                    .get(name)
+                    .is_none_or(|result| result.as_ref().is_err_and(ClientError::is_retriable))
+            });
             if !open.is_empty() && !pause.again().await {
                 break;
             }
@@ -131,18 +142,23 @@ pub(super) async fn read(
             found.insert(name.clone(), offsets);
         }
     }
-    let unanswered = || Err(ClientError::api(ErrorCode::CoordinatorNotAvailable.code(), None));
-    let each = names.iter().map(|name| {
-        let mut offsets = match found.remove(name).unwrap_or_else(unanswered) {
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Offsets::new()),
-            other => other,
+
+    let results = names.iter().map(|name| {
+        let mut offsets = match found.remove(name) {
+            None => Err(ClientError::api(ErrorCode::CoordinatorNotAvailable.code(), None)),
+            Some(Err(error)) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                Ok(Offsets::new())
+            }
+            Some(result) => result,
         };
         if let Ok(offsets) = &mut offsets {
-            offsets.retain(|place, it| it.offset >= 0 && wanted.topics.contains(&place.topic));
+            offsets.retain(|partition, committed| {
+                committed.offset >= 0 && wanted.topics.contains(&partition.topic)
+            });
         }
         (name.clone(), offsets)
     });
-    Ok(each.collect_map())
+    Ok(results.collect_map())
 }
 
 /// Reads the offsets of many groups, with one request per coordinator. Unreachable coordinators' groups are omitted.
@@ -150,26 +166,27 @@ async fn read_many(
     cluster: &mut Cluster,
     names: &[String],
     wanted: Wanted<'_>,
-    found: &mut Found,
+    found: &mut OffsetsByGroup,
 ) -> Result<(), ClientError> {
     let request = FindCoordinatorRequest { coordinator_keys: names.to_vec(), ..Default::default() };
     let mut by_address: BTreeMap<String, Vec<OffsetFetchRequestGroup>> = BTreeMap::new();
-    for one in cluster.ask(&request).await?.coordinators {
-        if one.error_code != 0 {
-            found.insert(one.key, Err(ClientError::api(one.error_code, None)));
+    for coordinator in cluster.ask(&request).await?.coordinators {
+        if coordinator.error_code != 0 {
+            found.insert(coordinator.key, Err(ClientError::api(coordinator.error_code, None)));
             continue;
         }
         let group = OffsetFetchRequestGroup {
-            group_id: one.key,
+            group_id: coordinator.key,
             topics: None,
-            unknown_tags: tags_of(wanted.except),
+            unknown_tags: origin_tags(wanted.except),
             ..Default::default()
         };
-        by_address.entry(host_port(&one.host, one.port)).or_default().push(group);
+        by_address.entry(host_port(&coordinator.host, coordinator.port)).or_default().push(group);
     }
+
     for (address, groups) in by_address {
         let Ok(connection) = cluster.connect(&address).await else { continue };
-        let version = connection.version_up_to::<OffsetFetchRequest>(FETCH_VERSIONS[1])?;
+        let version = connection.version_up_to::<OffsetFetchRequest>(TOPIC_NAMES_VERSION)?;
         let request =
             OffsetFetchRequest { groups, require_stable: wanted.is_stable, ..Default::default() };
         let Ok(response) = connection.send(&request, version).await else { continue };
@@ -185,41 +202,46 @@ fn offsets_in(
     topics: &BTreeSet<String>,
 ) -> Result<Offsets, ClientError> {
     ClientError::check(group.error_code, None)?;
-    let wanted = offsets::in_group(group).filter(|(place, _)| topics.contains(&place.topic));
-    wanted.map(|(place, committed)| Ok((place, committed?))).collect()
+    let wanted =
+        offsets::in_group(group).filter(|(partition, _)| topics.contains(&partition.topic));
+    wanted.map(|(partition, committed)| Ok((partition, committed?))).collect()
 }
 
 async fn read_share(cluster: &mut Cluster, name: &str) -> Result<Offsets, ClientError> {
     let mut offsets = Offsets::new();
-    for (place, one) in groups::share_offsets(cluster, name).await? {
-        ClientError::check(one.error_code, one.error_message)?;
-        let offset = one.start_offset;
+    for (partition, described) in groups::share_offsets(cluster, name).await? {
+        ClientError::check(described.error_code, described.error_message)?;
+        let offset = described.start_offset;
         let metadata = String::new();
-        offsets.insert(place, Committed { offset, metadata, leader_epoch: NONE });
+        offsets.insert(partition, Committed { offset, metadata, leader_epoch: NONE });
     }
     Ok(offsets)
 }
 
-/// Stores offsets. Returns false if the coordinator refuses because the group has members, or is of another kind.
+/// Commits `offsets` for the group `name`, marked with their `origin`. Returns false if the
+/// coordinator refuses because the group has members, or is of another kind.
 pub(super) async fn write(
     cluster: &mut Cluster,
-    (kind, name): (Kind, &str),
+    kind: Kind,
+    name: &str,
     offsets: &Offsets,
     origin: Option<u32>,
 ) -> Result<bool, ClientError> {
     let written = match kind {
         Kind::Share => {
-            let starts =
-                offsets.iter().map(|(place, one)| (place.clone(), one.offset)).collect_map();
+            let starts = offsets
+                .iter()
+                .map(|(partition, committed)| (partition.clone(), committed.offset))
+                .collect_map();
             let refused = groups::alter_share_offsets(cluster, name, &starts).await;
-            refused.and_then(|all| all.into_iter().try_for_each(|(_, error)| Err(error)))
+            refused.and_then(|errors| errors.into_iter().try_for_each(|(_, error)| Err(error)))
         }
         Kind::Consumer => {
             let mut positions = Positions::new();
-            let mut texts = BTreeMap::new();
-            for (place, one) in offsets {
-                positions.insert(place.clone(), (one.offset, one.leader_epoch));
-                texts.insert(place.clone(), one.metadata.clone());
+            let mut metadata = BTreeMap::new();
+            for (partition, committed) in offsets {
+                positions.insert(partition.clone(), (committed.offset, committed.leader_epoch));
+                metadata.insert(partition.clone(), committed.metadata.clone());
             }
             let committer = Committer::default();
             let commit = async |cluster: &mut Cluster| {
@@ -227,14 +249,15 @@ pub(super) async fn write(
                     cluster,
                     name,
                     &committer,
-                    (&positions, &texts),
-                    tags_of(origin),
+                    (&positions, &metadata),
+                    origin_tags(origin),
                 )
                 .await
             };
             cluster.retry(commit).await
         }
     };
+
     let in_use = [ErrorCode::UnknownMemberId, ErrorCode::NonEmptyGroup, ErrorCode::GroupIdNotFound];
     match written {
         Err(error) if error.code().is_some_and(|code| in_use.contains(&code)) => Ok(false),

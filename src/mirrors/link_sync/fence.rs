@@ -20,10 +20,11 @@ use vltava_requests::api::context::Context;
 /// How long the controller's confirmation is valid. Far less than it takes to replace the link coordinator.
 const LEASE: Duration = Duration::from_millis(500);
 /// The timeout for the controller's confirmation.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether this broker's metadata has the topic in the same mirror state as at the start of the sync round.
-pub(super) fn is_current(context: &Context, (topic, mirror): &Mirrored) -> bool {
+pub(super) fn is_current(context: &Context, mirrored: &Mirrored) -> bool {
+    let (topic, mirror) = mirrored;
     mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
 }
 
@@ -36,7 +37,9 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    /// Fails unless the controller has all `topics` in the same mirror states as at the start of the sync round.
+    /// Fails unless the controller has all `topics` in the same mirror states as at the start of
+    /// the sync round. A topic that was confirmed within the last [`LEASE`] is not asked about
+    /// again.
     pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
         let now = Instant::now();
         let mut due = BTreeMap::new();
@@ -45,24 +48,27 @@ impl Fence {
                 due.entry(topic.id).or_insert_with(|| mirror.encode());
             }
         }
-        for some in Vec::from_iter(due).chunks(BATCH) {
-            let resources = some.iter().map(|(id, state)| {
+
+        for chunk in Vec::from_iter(due).chunks(BATCH) {
+            let resources = chunk.iter().map(|(id, state)| {
                 let state = [("state", Some(state.clone()))];
                 resource_with((REPORT, &id.to_string()), "confirm", state)
             });
             let request = alter_request(resources.collect());
+
             self.is_closed = true;
-            let Ok(Ok(answer)) = timeout(ANSWER_MAX, context.controller.send(request)).await else {
+            let Ok(Ok(answer)) = timeout(CONFIRM_TIMEOUT, context.controller.send(request)).await
+            else {
                 return Err("No controller has confirmed the state of the topics.".to_owned());
             };
-            if answer.responses.iter().any(|one| one.error_code != 0) {
+            if answer.responses.iter().any(|response| response.error_code != 0) {
                 return Err(
                     "A topic has changed, and this broker's metadata is not up to date yet."
                         .to_owned(),
                 );
             }
             self.is_closed = false;
-            self.valid_until.extend(some.iter().map(|(id, _)| (*id, now + LEASE)));
+            self.valid_until.extend(chunk.iter().map(|(id, _)| (*id, now + LEASE)));
         }
         Ok(())
     }

@@ -29,8 +29,11 @@ const READ_COMMITTED: i8 = 1;
 
 /// The partitions that need no truncation: all their records from before the mirror's start are the source's too.
 fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
-    let all = mirrors::all_stored(image, topic).into_iter().filter(|(_, it)| it.keep.is_none());
-    all.map(|(number, stored)| (TopicPartition::new(&*topic.name, number), stored)).collect()
+    mirrors::all_stored(image, topic)
+        .into_iter()
+        .filter(|(_, stored)| stored.keep.is_none())
+        .map(|(number, stored)| (TopicPartition::new(&*topic.name, number), stored))
+        .collect()
 }
 
 /// Whether all logs of a failback are truncated, and the groups' offsets are not rewound yet.
@@ -46,22 +49,22 @@ async fn keep_current(
     topics: &BTreeMap<&str, &Mirrored>,
     offsets: &mut Offsets,
 ) -> Ended {
-    let current = |place: &TopicPartition| {
-        topics.get(place.topic.as_str()).copied().filter(|topic| is_current(context, topic))
+    let current = |partition: &TopicPartition| {
+        topics.get(partition.topic.as_str()).copied().filter(|topic| is_current(context, topic))
     };
     let touched: Vec<&Mirrored> = offsets.keys().filter_map(current).collect();
     fence.pass(context, &touched).await?;
-    offsets.retain(|place, _| current(place).is_some());
+    offsets.retain(|partition, _| current(partition).is_some());
     Ok(())
 }
 
 fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
-    topics.iter().map(|one| (&*one.0.name, one)).collect_map()
+    topics.iter().map(|mirrored| (&*mirrored.0.name, mirrored)).collect_map()
 }
 
-/// The generation of the mirror of the partition `place`.
-fn generation(topics: &BTreeMap<&str, &Mirrored>, place: &TopicPartition) -> i64 {
-    topics.get(place.topic.as_str()).map_or(-1, |topic| topic.1.generation)
+/// The generation of the partition's mirror; -1 for an unknown topic.
+fn generation(topics: &BTreeMap<&str, &Mirrored>, partition: &TopicPartition) -> i64 {
+    topics.get(partition.topic.as_str()).map_or(-1, |(_, mirror)| mirror.generation)
 }
 
 /// The highest committed offsets that groups may have: the offsets at which logs were truncated or failed over.
@@ -74,19 +77,24 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
         }
         for (number, stored) in mirrors::all_stored(image, topic) {
             // A truncation point counts only once all replicas have truncated; a failover may come before that.
-            let cut = mirrors::cut(image, topic.id, number).filter(|_| stored.keep.is_none());
-            let stop = stored.stop.filter(|_| is_sealing).map(|stop| stop.at.offset);
+            let cut =
+                if stored.keep.is_none() { mirrors::cut(image, topic.id, number) } else { None };
+            let stop = if is_sealing { stored.stop.map(|stop| stop.at.offset) } else { None };
             ceilings.insert(TopicPartition::new(&*topic.name, number), Ceiling { stop, cut });
         }
     }
     ceilings
 }
 
-/// Rewinds this cluster's committed offsets to their [`ceilings`].
+/// Rewinds this cluster's committed offsets that are beyond their [`ceilings`]. Once that has
+/// succeeded for all groups, the controller is told to forget the truncation points.
+///
+/// `written` tells which offsets the sync has copied itself.
 pub(super) async fn rewind(
     context: &Context,
     link: &Link,
-    (here, fence): (&mut Cluster, &mut Fence),
+    here: &mut Cluster,
+    fence: &mut Fence,
     topics: &[Mirrored],
     written: &Written,
 ) -> Ended {
@@ -94,30 +102,27 @@ pub(super) async fn rewind(
     let filter = link.filter("groups");
     let mut listed = Listed::new();
     let ceilings = ceilings(&image, topics);
-    let known = by_name(topics);
+    let topics_by_name = by_name(topics);
     if !ceilings.is_empty() && !filter.is_empty() {
         coordinators::list(here, &filter, &mut listed).await.map_err(in_this_cluster)?;
     }
-    let names: BTreeSet<_> = ceilings.keys().map(|place| place.topic.clone()).collect();
+
+    let names: BTreeSet<_> = ceilings.keys().map(|partition| partition.topic.clone()).collect();
     let mut outcome = Ok(());
     for (kind, groups) in listed {
         let wanted = Wanted { kind, topics: &names, is_stable: false, except: None };
-        for some in Vec::from_iter(groups).chunks(BATCH) {
-            for (group, ours) in
-                coordinators::read(here, some, wanted).await.map_err(in_this_cluster)?
-            {
-                let mut changes = Offsets::new();
-                for (place, one) in ours.iter().flatten() {
-                    let Some(ceiling) = ceilings.get(place) else { continue };
-                    let copy = written.get(&group, place, generation(&known, place));
-                    let back = machine::rewound(one, copy == Some(one.offset), *ceiling);
-                    changes.extend(back.map(|back| (place.clone(), back)));
-                }
-                keep_current(context, fence, &known, &mut changes).await?;
+        for chunk in Vec::from_iter(groups).chunks(BATCH) {
+            let offsets = coordinators::read(here, chunk, wanted).await.map_err(in_this_cluster)?;
+            for (group, ours) in offsets {
+                let mut changes = match &ours {
+                    Ok(ours) => rewound_offsets(&group, ours, &ceilings, &topics_by_name, written),
+                    Err(_) => Offsets::new(),
+                };
+                keep_current(context, fence, &topics_by_name, &mut changes).await?;
                 let done = if changes.is_empty() {
                     ours.map(|_| true)
                 } else {
-                    coordinators::write(here, (kind, &group), &changes, None).await
+                    coordinators::write(here, kind, &group, &changes, None).await
                 };
                 outcome = outcome.and(match done {
                     Ok(true) => Ok(()),
@@ -128,55 +133,89 @@ pub(super) async fn rewind(
         }
     }
     outcome?;
-    let done = topics.iter().filter(|it| awaits_rewind(&image, &it.0) && is_current(context, it));
+
+    let done = topics
+        .iter()
+        .filter(|mirrored| awaits_rewind(&image, &mirrored.0) && is_current(context, mirrored));
     let reports = done.map(|(topic, mirror)| {
         let generation = [("generation", Some(mirror.generation.to_string()))];
         resource_with((REPORT, &topic.id.to_string()), "rewound", generation)
     });
-    leading::send(context, reports.collect()).await;
+    leading::send_reports(context, reports.collect()).await;
     Ok(())
 }
 
-/// The last stable offsets of the local partitions. A partition whose leader does not answer is left out.
+/// The replacements for those of a group's offsets, `ours`, that are beyond their ceiling.
+fn rewound_offsets(
+    group: &str,
+    ours: &Offsets,
+    ceilings: &BTreeMap<TopicPartition, Ceiling>,
+    topics: &BTreeMap<&str, &Mirrored>,
+    written: &Written,
+) -> Offsets {
+    let mut changes = Offsets::new();
+    for (partition, committed) in ours {
+        let Some(ceiling) = ceilings.get(partition) else { continue };
+        let last_copied = written.get(group, partition, generation(topics, partition));
+        if let Some(rewound) =
+            machine::rewound(committed, last_copied == Some(committed.offset), *ceiling)
+        {
+            changes.insert(partition.clone(), rewound);
+        }
+    }
+    changes
+}
+
+/// Finds how far each partition of `topics` has arrived here, which limits the offsets that groups
+/// get: up to its last stable offset. Partitions that still await a truncation are left out, and
+/// so are those whose leader does not answer.
+///
+/// `is_back` says that the topics are this cluster's own, which the source mirrors.
 async fn arrived(
     round: &mut Round<'_>,
     topics: &[Mirrored],
     is_back: bool,
 ) -> Result<BTreeMap<TopicPartition, Arrived>, String> {
     let image = round.context.image();
-    let mut all = BTreeMap::new();
-    for some in topics.chunks(BATCH) {
-        let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
+    let mut arrived = BTreeMap::new();
+    for chunk in topics.chunks(BATCH) {
+        let names: Vec<_> = chunk.iter().map(|(topic, _)| topic.name.to_string()).collect();
         round.here.metadata(Some(&names), false).await.map_err(in_this_cluster)?;
+
         // Offsets synced beyond a truncation point would be mistaken for old ones, and rewound.
         let is_ready = |topic: &TopicImage| {
             mirrors::cut(&image, topic.id, 0).is_none() || awaits_rewind(&image, topic)
         };
-        let ready = some.iter().filter(|(topic, _)| is_ready(topic));
+        let ready = chunk.iter().filter(|(topic, _)| is_ready(topic));
         let stored = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect_map();
-        let times = stored.keys().map(|place| (place.clone(), offsets::LATEST)).collect_map();
+        let times =
+            stored.keys().map(|partition| (partition.clone(), offsets::LATEST)).collect_map();
         let mut ends = offsets::list_offsets(&mut round.here, &times, READ_COMMITTED)
             .await
             .map_err(in_this_cluster)?;
-        for (place, stored) in stored {
-            let mut end = match ends.remove(&place) {
+
+        for (partition, stored) in stored {
+            let mut end = match ends.remove(&partition) {
                 Some(Ok(end)) if end >= 0 => end,
                 Some(Err(error)) => {
-                    round.fail(&place.to_string(), in_this_cluster(error));
+                    round.fail(&partition.to_string(), in_this_cluster(error));
                     continue;
                 }
                 _ => {
-                    round
-                        .fail(&place.to_string(), "The partition's leader returned no end offset.");
+                    round.fail(
+                        &partition.to_string(),
+                        "The partition's leader returned no end offset.",
+                    );
                     continue;
                 }
             };
+
             if let Some(stop) = stored.stop.as_ref()
                 && !is_back
             {
                 if round.occasion == RoundReason::GracefulStop && end < stop.at.offset {
                     round.fail(
-                        &place.to_string(),
+                        &partition.to_string(),
                         "The partition's last records are not committed yet.",
                     );
                 }
@@ -184,12 +223,13 @@ async fn arrived(
                 let firsts = stop.aborted.iter().map(|(_, first)| *first);
                 end = firsts.fold(end.min(stop.at.offset), Offset::min);
             }
-            let known = image.topics.partition(&place.topic, place.partition);
-            let leader_epoch = known.map_or(0, |known| known.leader_epoch);
-            all.insert(place, Arrived { end, leader_epoch });
+
+            let registration = image.topics.partition(&partition.topic, partition.partition);
+            let leader_epoch = registration.map_or(0, |registration| registration.leader_epoch);
+            arrived.insert(partition, Arrived { end, leader_epoch });
         }
     }
-    Ok(all)
+    Ok(arrived)
 }
 
 /// The data that all groups share during one round of the offset sync.
@@ -200,7 +240,7 @@ struct Scope<'a> {
     arrived: BTreeMap<TopicPartition, Arrived>,
     /// Whether the topics are this cluster's own.
     is_back: bool,
-    /// The mark of the copies.
+    /// The [`coordinators::origin`] that the copied offsets are marked with.
     origin: u32,
 }
 
@@ -215,17 +255,30 @@ async fn own_topics(round: &mut Round<'_>) -> Result<(Vec<Mirrored>, String), St
     Ok((topics.collect(), answer.side.id))
 }
 
-pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut Written) -> Ended {
-    if all.is_empty() {
+/// Syncs the groups' offsets for the `mirrored` topics, and for this cluster's own topics that the
+/// source mirrors. `written` remembers the offsets that the sync has copied.
+///
+/// In the last round of a graceful stop, it also fails if a group may have been missed, or if a
+/// topic has changed meanwhile.
+pub(super) async fn copy(
+    round: &mut Round<'_>,
+    mirrored: &[Mirrored],
+    written: &mut Written,
+) -> Ended {
+    if mirrored.is_empty() {
         return Ok(());
     }
-    let home = (&mut round.here, &mut round.fence);
+
+    // A failover has done its rewind before the round.
     if round.occasion != RoundReason::FailOver
-        && let Err(why) = rewind(round.context, round.link, home, all, written).await
+        && let Err(why) =
+            rewind(round.context, round.link, &mut round.here, &mut round.fence, mirrored, written)
+                .await
     {
         round.outcome.problem = Some(why);
     }
-    let topics = round.confirmed(all).await?;
+
+    let topics = round.confirmed(mirrored).await?;
     let filter = round.link.filter("groups");
     let is_stable = round.occasion == RoundReason::GracefulStop;
     let mut listed = Listed::new();
@@ -233,73 +286,89 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
         coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
     if is_stable {
         // A group whose coordinator is moving may be missing from the source's list, so local groups are listed too.
-        let mut known = Listed::new();
-        let here = coordinators::list(&mut round.here, &filter, &mut known).await;
+        let mut local = Listed::new();
+        let here = coordinators::list(&mut round.here, &filter, &mut local).await;
         outcome = outcome.and(here.map_err(in_this_cluster));
         let kind = coordinators::Kind::Consumer;
-        listed.entry(kind).or_default().extend(known.remove(&kind).unwrap_or_default());
+        listed.entry(kind).or_default().extend(local.remove(&kind).unwrap_or_default());
     }
+
     let (own, source) = own_topics(round).await?;
-    for (topics, is_back) in
-        [(&topics, false), (&own, true)].into_iter().filter(|it| !it.0.is_empty())
-    {
+    for (topics, is_back) in [(&topics, false), (&own, true)] {
+        if topics.is_empty() {
+            continue;
+        }
         let arrived = arrived(round, topics, is_back).await?;
         let origin = coordinators::origin(&source, is_back);
-        let renamed = topics.iter().map(|one| (name_at_source(one), &*one.0.name)).collect_map();
+        let renamed = topics
+            .iter()
+            .map(|mirrored| (name_at_source(mirrored), &*mirrored.0.name))
+            .collect_map();
         let scope = Scope { renamed, topics: by_name(topics), arrived, is_back, origin };
         let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
+        // Offsets that the source has copied from this cluster must not come back.
         let except = Some(coordinators::origin(&round.context.cluster_id, !is_back));
         for (kind, groups) in listed.clone() {
-            for some in Vec::from_iter(groups).chunks(BATCH) {
+            for chunk in Vec::from_iter(groups).chunks(BATCH) {
                 let wanted = Wanted { kind, topics: &names, is_stable, except };
-                copy_some(round, &scope, (some, wanted), written).await?;
+                copy_groups(round, &scope, chunk, wanted, written).await?;
             }
         }
     }
-    let is_settled = |one: &Mirrored| {
-        is_current(round.context, one)
-            && mirrors::cut(&round.context.image(), one.0.id, 0).is_none()
+
+    let is_settled = |topic: &Mirrored| {
+        is_current(round.context, topic)
+            && mirrors::cut(&round.context.image(), topic.0.id, 0).is_none()
     };
-    if is_stable && !all.iter().all(is_settled) {
+    if is_stable && !mirrored.iter().all(is_settled) {
         return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
     }
     outcome
 }
 
-/// The offsets that `group` should get here, by those that it has at the source and here.
-fn changes_of(
+/// Decides which offsets `group` gets here, given those that it has at the source and here. Offsets
+/// that are equal already are noted in `written`, as copies.
+///
+/// After this cluster has handed its clients over to the source, all local offsets count as copies.
+fn offset_changes(
     scope: &Scope<'_>,
     group: &str,
-    (theirs, ours): (Offsets, &Offsets),
+    theirs: Offsets,
+    ours: &Offsets,
     has_handed_over: bool,
     written: &mut Written,
 ) -> Offsets {
     let mut changes = Offsets::new();
-    for (place, one) in theirs {
-        let Some(name) = scope.renamed.get(&place.topic) else { continue };
-        let place = TopicPartition::new(*name, place.partition);
-        let Some(arrived) = scope.arrived.get(&place) else { continue };
-        let ours = ours.get(&place).map(|it| it.offset);
-        let generation = generation(&scope.topics, &place);
-        let last = written.get(group, &place, generation);
+    for (partition, their_offset) in theirs {
+        let Some(name) = scope.renamed.get(&partition.topic) else { continue };
+        let partition = TopicPartition::new(*name, partition.partition);
+        let Some(arrived) = scope.arrived.get(&partition) else { continue };
+
+        let ours = ours.get(&partition).map(|committed| committed.offset);
+        let generation = generation(&scope.topics, &partition);
+        let last_copied = written.get(group, &partition, generation);
         // An offset of an own topic comes back once. After that it may have been reset here on purpose.
-        if scope.is_back && last == Some(one.offset) {
+        if scope.is_back && last_copied == Some(their_offset.offset) {
             continue;
         }
-        let is_copy = (last == ours && !scope.is_back) || has_handed_over;
-        if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
-            changes.insert(place, next);
-        } else if ours == Some(one.offset) {
-            written.set(group, &place, generation, one.offset);
+
+        let is_copy = (last_copied == ours && !scope.is_back) || has_handed_over;
+        if let Some(next) = machine::offset_to_commit(&their_offset, ours, is_copy, *arrived) {
+            changes.insert(partition, next);
+        } else if ours == Some(their_offset.offset) {
+            written.set(group, &partition, generation, their_offset.offset);
         }
     }
     changes
 }
 
-async fn copy_some(
+/// Syncs the offsets of the groups `names`: reads them in both clusters, and commits those that
+/// must change here. A group with members here is skipped.
+async fn copy_groups(
     round: &mut Round<'_>,
     scope: &Scope<'_>,
-    (names, wanted): (&[String], Wanted<'_>),
+    names: &[String],
+    wanted: Wanted<'_>,
     written: &mut Written,
 ) -> Ended {
     let topics = &scope.renamed.keys().cloned().collect();
@@ -308,16 +377,21 @@ async fn copy_some(
     for (group, offsets) in found.map_err(at_source)? {
         match offsets {
             Ok(offsets) if offsets.is_empty() => {}
-            Ok(offsets) => drop(theirs.insert(group, offsets)),
+            Ok(offsets) => {
+                theirs.insert(group, offsets);
+            }
             Err(error) => round.fail(&group, at_source(error)),
         }
     }
+
     let names: Vec<String> = theirs.keys().cloned().collect();
     let ours = coordinators::read(&mut round.here, &names, Wanted { except: None, ..wanted })
         .await
         .map_err(in_this_cluster)?;
+
     let has_handed_over = round.has_handed_over();
-    let switch = switches::arriving(&round.context.image(), &round.link.name).map(|it| it.1);
+    let switch =
+        switches::arriving(&round.context.image(), &round.link.name).map(|(_, switch)| switch);
     for (group, ours) in ours {
         round.outcome.seen += 1;
         let ours = match ours {
@@ -327,29 +401,32 @@ async fn copy_some(
                 continue;
             }
         };
+
         let theirs = theirs.remove(&group).unwrap_or_default();
-        let mut changes = changes_of(scope, &group, (theirs, &ours), has_handed_over, written);
+        let mut changes = offset_changes(scope, &group, theirs, &ours, has_handed_over, written);
         if !scope.is_back {
             keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
         }
         if changes.is_empty() {
             continue;
         }
-        match coordinators::write(
-            &mut round.here,
-            (wanted.kind, &group),
-            &changes,
-            Some(scope.origin),
-        )
-        .await
-        {
+
+        let result =
+            coordinators::write(&mut round.here, wanted.kind, &group, &changes, Some(scope.origin))
+                .await;
+        match result {
             Ok(true) => {
-                for (place, one) in &changes {
-                    written.set(&group, place, generation(&scope.topics, place), one.offset);
+                for (partition, committed) in &changes {
+                    written.set(
+                        &group,
+                        partition,
+                        generation(&scope.topics, partition),
+                        committed.offset,
+                    );
                 }
                 round.outcome.copied += 1;
             }
-            Ok(false) if switch.as_ref().is_some_and(|it| it.terms.moves_clients) => {
+            Ok(false) if switch.as_ref().is_some_and(|switch| switch.terms.moves_clients) => {
                 round.fail(
                     &group,
                     "It has members in this cluster too, so it cannot get the source's offsets.",

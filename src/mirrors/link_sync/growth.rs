@@ -19,7 +19,8 @@ impl Refused {
         self.0.retain(|topic, _| is_mirrored(*topic));
     }
 
-    /// Why the controller refused to add partitions; none if the topic has grown since, as duplicates are refused too.
+    /// Why the controller refused to add partitions. None if the topic has grown since, because the
+    /// controller also refuses a repeated request.
     pub(super) fn reason(&self, topic: TopicId, partitions: usize) -> Option<&str> {
         self.0.get(&topic).filter(|(had, _)| *had == partitions).map(|(_, why)| why.as_str())
     }

@@ -37,9 +37,14 @@ pub(super) fn offset_to_commit(
     arrived: Arrived,
 ) -> Option<Committed> {
     let offset = theirs.offset.min(arrived.end);
-    if ours.is_some_and(|ours| offset <= ours && !(is_copy && theirs.offset < ours)) {
-        return None;
+    if let Some(ours) = ours {
+        let is_progress = offset > ours;
+        let follows_reset = is_copy && theirs.offset < ours;
+        if !is_progress && !follows_reset {
+            return None;
+        }
     }
+
     // The epoch of a different record would look like a truncation to the consumer. With an epoch above the leader's,
     // it would wait for newer metadata.
     let is_valid = offset == theirs.offset && theirs.leader_epoch < arrived.leader_epoch;
@@ -50,15 +55,21 @@ pub(super) fn offset_to_commit(
 /// The limit for a group's committed offset: beyond it the log has other records than the group may have read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ceiling {
+    /// The offset at which the mirror has stopped.
     pub(super) stop: Option<Offset>,
+    /// The offset at which a failback has truncated the log.
     pub(super) cut: Option<Offset>,
 }
 
 /// The replacement for a committed offset beyond `ceiling`. A synced offset refers to the records after the truncation,
 /// so only a stop rewinds it.
 pub(super) fn rewound(ours: &Committed, is_copy: bool, ceiling: Ceiling) -> Option<Committed> {
-    let end = ceiling.stop.into_iter().chain(ceiling.cut.filter(|_| !is_copy)).min()?;
-    (ours.offset > end).then(|| Committed { offset: end, leader_epoch: NONE, ..ours.clone() })
+    let cut = if is_copy { None } else { ceiling.cut };
+    let end = ceiling.stop.into_iter().chain(cut).min()?;
+    if ours.offset <= end {
+        return None;
+    }
+    Some(Committed { offset: end, leader_epoch: NONE, ..ours.clone() })
 }
 
 /// The local offsets that are known to be synced from the source, keyed by a hash of group, partition and mirror
@@ -67,25 +78,25 @@ pub(super) fn rewound(ours: &Committed, is_copy: bool, ceiling: Ceiling) -> Opti
 pub(super) struct Written(BTreeMap<u64, Offset>);
 
 impl Written {
-    fn key(group: &str, place: &TopicPartition, generation: i64) -> u64 {
+    fn key(group: &str, partition: &TopicPartition, generation: i64) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (group, place, generation).hash(&mut hasher);
+        (group, partition, generation).hash(&mut hasher);
         hasher.finish()
     }
 
     pub(super) fn get(
         &self,
         group: &str,
-        place: &TopicPartition,
+        partition: &TopicPartition,
         generation: i64,
     ) -> Option<Offset> {
-        self.0.get(&Self::key(group, place, generation)).copied()
+        self.0.get(&Self::key(group, partition, generation)).copied()
     }
 
     pub(super) fn set(
         &mut self,
         group: &str,
-        place: &TopicPartition,
+        partition: &TopicPartition,
         generation: i64,
         offset: Offset,
     ) {
@@ -93,7 +104,7 @@ impl Written {
             // Safe to forget: the next sync round records again all offsets that are equal in both clusters.
             self.0.clear();
         }
-        self.0.insert(Self::key(group, place, generation), offset);
+        self.0.insert(Self::key(group, partition, generation), offset);
     }
 }
 
@@ -114,28 +125,37 @@ pub(super) fn narrows(denial: &Acl, grant: &Acl, has_groups: bool) -> bool {
         _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
     };
     // Anybody may be in a group.
-    let is_of_all =
+    let may_match_anyone =
         |acl: &Acl| acl.principal == "User:*" || (has_groups && is_group_or_role(&acl.principal));
-    denial.resource_type == grant.resource_type
-        && (covers(denial, grant) || covers(grant, denial))
-        && (denial.principal == grant.principal || is_of_all(denial) || is_of_all(grant))
-        && (denial.operation == grant.operation
-            || [denial.operation, grant.operation].contains(&ALL)
-            || IMPLIED.contains(&denial.operation))
+
+    let resources_overlap = denial.resource_type == grant.resource_type
+        && (covers(denial, grant) || covers(grant, denial));
+    if !resources_overlap {
+        return false;
+    }
+
+    let principals_overlap =
+        denial.principal == grant.principal || may_match_anyone(denial) || may_match_anyone(grant);
+    let operations_overlap = denial.operation == grant.operation
+        || [denial.operation, grant.operation].contains(&ALL)
+        || IMPLIED.contains(&denial.operation);
+    principals_overlap && operations_overlap
 }
 
 /// One value of a quota: its entity, its name and its limit.
 pub(super) type SingleQuota = (QuotaEntity, String, f64);
 
-/// The values of all quotas but those of addresses, which belong to one cluster's network.
+/// Splits quotas into their single values. Quotas for IP addresses are left out, because they
+/// belong to one cluster's network.
 pub(super) fn single_quotas(
-    all: impl Iterator<Item = (QuotaEntity, QuotaMap)>,
+    quotas: impl Iterator<Item = (QuotaEntity, QuotaMap)>,
 ) -> Vec<SingleQuota> {
-    let all = all.filter(|(entity, _)| !entity.contains_key("ip"));
-    all.flat_map(|(entity, values)| {
-        values.into_iter().map(move |(key, value)| (entity.clone(), key, value))
-    })
-    .collect()
+    quotas
+        .filter(|(entity, _)| !entity.contains_key("ip"))
+        .flat_map(|(entity, values)| {
+            values.into_iter().map(move |(key, value)| (entity.clone(), key, value))
+        })
+        .collect()
 }
 
 /// The changes of each entity. A value that is `gone` is removed, unless a `missing` one replaces it.
@@ -144,10 +164,11 @@ pub(super) fn quota_changes(
     gone: Vec<SingleQuota>,
 ) -> BTreeMap<QuotaEntity, BTreeMap<String, Option<f64>>> {
     let mut changes = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for (all, is_set) in [(gone, false), (missing, true)] {
-        for (entity, key, value) in all {
-            changes.entry(entity).or_default().insert(key, is_set.then_some(value));
-        }
+    for (entity, key, _) in gone {
+        changes.entry(entity).or_default().insert(key, None);
+    }
+    for (entity, key, value) in missing {
+        changes.entry(entity).or_default().insert(key, Some(value));
     }
     changes
 }

@@ -16,16 +16,18 @@ use vltava_protocol::mirrors::link::ACCEPT_MASKED;
 use vltava_protocol::types::list_items;
 use vltava_requests::api::masks::{Doubt, Doubts};
 
-/// Holds up a graceful stop if the link's user lacks the right to a topic's tags. This covers the records at which no
-/// fetcher has looked: those from before the tags were known here.
+/// Holds up a graceful stop if the link's user may not see a topic's masked tags, and the operator
+/// has not agreed to lose them. This also covers records that no fetcher has inspected: those from
+/// before the tags were known here.
 pub(super) async fn check_consent(round: &mut Round<'_>, name: &str, theirs: &Theirs) {
-    let tags = list_items(theirs.get(MASKED_TAGS).map_or("", |it| &it.value));
+    let tags = list_items(theirs.get(MASKED_TAGS).map_or("", |setting| &setting.value));
     if round.occasion != RoundReason::GracefulStop
         || tags.clone().next().is_none()
         || round.link.is_on(ACCEPT_MASKED)
     {
         return;
     }
+
     match may_see_tags(&mut round.source, name, tags).await {
         Ok(true) => return,
         Ok(false) => round.fail(name, NEEDS_CONSENT),
@@ -34,7 +36,8 @@ pub(super) async fn check_consent(round: &mut Round<'_>, name: &str, theirs: &Th
     round.lacks_consent = true;
 }
 
-/// Copies the source's schemas now, and settles the doubts about each topic that then has all of its own.
+/// Copies the source's schemas at once, for readers that wait because a masked topic may lack some
+/// (`doubts`). The readers of each topic that then has all its schemas are released.
 pub(super) async fn settle(
     round: &mut Round<'_>,
     reading: &mut Reading,
@@ -43,34 +46,41 @@ pub(super) async fn settle(
     let context = round.context;
     let image = round.context.image();
     let [source, ours] = schemas::copy(round, reading).await?;
+
     let ids: BTreeSet<_> = doubts.iter().map(|(id, _)| id.topic_id).collect();
-    let here = BTreeMap::from_iter(ids.into_iter().filter_map(|id| {
-        let mirror =
-            mirrors::mirror_of(&image, id).filter(|it| it.source_cluster == reading.cluster)?;
+    // The local name of each topic in doubt, by its name at the source.
+    let local_names = BTreeMap::from_iter(ids.into_iter().filter_map(|id| {
+        let mirror = mirrors::mirror_of(&image, id)
+            .filter(|mirror| mirror.source_cluster == reading.cluster)?;
         // The schemas of a renamed topic come only while it is mirrored.
         let name = image
             .topics
             .name(id)
-            .filter(|it| mirror.source_name.is_none() || mirrors::is_mirrored(&image, it))?;
+            .filter(|name| mirror.source_name.is_none() || mirrors::is_mirrored(&image, name))?;
         Some((mirror.name_at_source(name).to_owned(), name.to_string()))
     }));
-    let names = Vec::from_iter(here.keys().cloned());
+    let names = Vec::from_iter(local_names.keys().cloned());
     let answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
+
     let rules = Rules::new(&context.config.load(), round.link);
     let mut complete = BTreeSet::new();
     let mut ended = Ok(());
     for (name, theirs) in answer.topics {
-        let name = here.get(&name).cloned().unwrap_or(name);
-        let Some(own) = masks::settings_of(&image, &name) else { continue };
+        let name = local_names.get(&name).cloned().unwrap_or(name);
+        let Some(our_settings) = masks::settings_of(&image, &name) else { continue };
         let checking = async {
             let theirs = theirs.map_err(at_source)?;
-            let there = masks::strategies(
-                &theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect_map(),
+            let their_strategies = masks::strategies(
+                &theirs
+                    .iter()
+                    .map(|(key, setting)| (key.clone(), setting.value.clone()))
+                    .collect_map(),
             );
             // Without masks or validation, a source has no reason to state its strategy.
-            let is_stated = rules.copies_masks(&theirs) || there != [NameStrategy::Topic; 2];
-            if is_stated && there != masks::strategies(own) {
-                let changes = rules.strategies(&theirs, Some(own));
+            let is_stated =
+                rules.copies_masks(&theirs) || their_strategies != [NameStrategy::Topic; 2];
+            if is_stated && their_strategies != masks::strategies(our_settings) {
+                let changes = rules.strategies(&theirs, Some(our_settings));
                 if changes.is_empty() || !mirrors::is_mirrored(&context.image(), &name) {
                     return Err(
                         "It has another strategy for subjects than at the source.".to_owned()
@@ -79,7 +89,9 @@ pub(super) async fn settle(
                 let change = settings::change(TOPIC, &name, changes);
                 return settings::alter(&mut round.here, change).await.map_err(in_this_cluster);
             }
-            let needed = source.fingerprints(&|it| masks::depends_on(&name, own, it));
+
+            let needed =
+                source.fingerprints(&|subject| masks::depends_on(&name, our_settings, subject));
             if let Some(line) = ours.lacking(needed).into_values().flatten().next() {
                 return Err(format!("This cluster lacks {line}."));
             }
@@ -88,6 +100,7 @@ pub(super) async fn settle(
         };
         ended = ended.and(checking.await.map_err(|why| format!("'{name}': {why}")));
     }
+
     Doubts::of(context)
         .settle(context, doubts.into_iter().filter(|(id, _)| complete.contains(&id.topic_id)));
     ended

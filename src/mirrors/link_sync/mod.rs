@@ -1,8 +1,9 @@
 //! The sync of a mirror link: replicates everything except records. It runs on the live broker with the lowest id.
 //!
-//! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`, `topics` and `access`.
-//! `machine` computes the differences between the clusters, and `owner` is the identity that writes them. `masks` runs
-//! on any broker whose readers wait for schemas. `wishes` runs the rounds of a switch.
+//! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`,
+//! `topics` and `access`. `machine` computes the differences between the clusters, and `owner` is
+//! the identity that writes them. `masks` runs on any broker whose readers wait for schemas.
+//! `wishes` runs the rounds that a switch asks for.
 //!
 //! # Invariants
 //!
@@ -51,7 +52,7 @@ use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::Doubts;
 
 /// The time limit for one part of a sync round, such as offsets or ACLs. The next round does the remaining work.
-const PART_MAX: Duration = Duration::from_secs(120);
+const PART_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a failover waits for the source, and for this cluster's coordinators.
 const FAIL_OVER_MAX: Duration = Duration::from_secs(5);
 /// After this long without contact, a source gets only [`GREETING_MAX`] to accept a connection during a failover.
@@ -59,7 +60,8 @@ const SILENT_MS: Millis = 3_000;
 const GREETING_MAX: Duration = Duration::from_secs(1);
 /// The interval between checks whether a sync round is due.
 const TICK: Duration = Duration::from_secs(1);
-/// The pause after the schemas for waiting readers could not be brought. Regular rounds go on meanwhile.
+/// The pause after a failure to fetch the schemas that readers wait for. Regular rounds go on
+/// meanwhile.
 const READERS_PAUSE: Duration = Duration::from_secs(15);
 /// The most groups, topics, ACLs or quotas in one request.
 const BATCH: usize = 100;
@@ -87,6 +89,7 @@ struct Round<'a> {
     link: &'a Link,
     occasion: RoundReason,
     source: Cluster,
+    /// A client for this cluster, with the permissions of the link's owner.
     here: Cluster,
     fence: Fence,
     outcome: Outcome,
@@ -122,14 +125,14 @@ impl Round<'_> {
     /// Those of `topics` that still exist at the source, and were not re-created there under the same name.
     async fn confirmed(&mut self, topics: &[Mirrored]) -> Result<Vec<Mirrored>, String> {
         let mut confirmed = Vec::new();
-        for some in topics.chunks(BATCH) {
-            let names: Vec<_> = some.iter().map(name_at_source).collect();
+        for chunk in topics.chunks(BATCH) {
+            let names: Vec<_> = chunk.iter().map(name_at_source).collect();
             let metadata = self
                 .source
                 .metadata(Some(&names), false)
                 .await
                 .map_err(|error| at_source(self.source.with_cause(error)))?;
-            for (topic, mirror) in some {
+            for (topic, mirror) in chunk {
                 match source::find(&metadata, &topic.name, mirror) {
                     Ok(_) => confirmed.push((topic.clone(), mirror.clone())),
                     Err(Missing::Transient(why) | Missing::Permanent(why)) => {
@@ -142,14 +145,16 @@ impl Round<'_> {
     }
 }
 
-fn name_at_source((topic, mirror): &Mirrored) -> String {
+fn name_at_source(mirrored: &Mirrored) -> String {
+    let (topic, mirror) = mirrored;
     mirror.name_at_source(&topic.name).to_owned()
 }
 
-fn is_running((_, mirror): &Mirrored) -> bool {
+fn is_running(mirror: &Mirror) -> bool {
     mirror.phase != Phase::Paused
 }
 
+/// Whether the link's settings enable this part of the sync.
 fn is_on(link: &Link, part: Part) -> bool {
     match part {
         Part::Groups => !link.filter("groups").is_empty(),
@@ -164,14 +169,17 @@ fn is_on(link: &Link, part: Part) -> bool {
 
 /// The entries of the response to `client::mirrors::copier_status`.
 pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<String>)> {
-    let mut entries = vec![("owner".to_owned(), Some(owner::of(link).principal.as_str().into()))];
+    let mut entries =
+        vec![("owner".to_owned(), Some(owner::caller(link).principal.as_str().into()))];
     entries.extend(source::user(link).map(|user| (SOURCE_USER.to_owned(), Some(user))));
-    let all = Mirrors::of(context).copied.lock();
-    for part in Part::ALL
-        .into_iter()
-        .filter(|part| matches!(part, Part::Fence | Part::Offers) || is_on(link, *part))
-    {
-        if let Some((outcome, _)) = all.get(&(link.name.clone(), part)).filter(|it| it.0.at != 0) {
+
+    let outcomes = Mirrors::of(context).copied.lock();
+    for part in Part::ALL {
+        let is_shown = matches!(part, Part::Fence | Part::Offers) || is_on(link, part);
+        if is_shown
+            && let Some((outcome, _)) = outcomes.get(&(link.name.clone(), part))
+            && outcome.at != 0
+        {
             entries.push((part.name().to_owned(), Some(outcome.encode())));
         }
     }
@@ -191,9 +199,13 @@ pub(super) struct LinkSync<'a> {
 impl<'a> LinkSync<'a> {
     pub(super) fn new(context: &'a Arc<Context>, link: &'a Link) -> Self {
         // The outcomes of rounds with the link's previous settings do not apply to the new ones.
-        let mut all = Mirrors::of(context).copied.lock();
-        let former = all.iter_mut().filter(|((name, _), _)| *name == link.name);
-        former.for_each(|(_, (outcome, _))| *outcome = Outcome::default());
+        let mut outcomes = Mirrors::of(context).copied.lock();
+        for ((name, _), (outcome, _)) in outcomes.iter_mut() {
+            if *name == link.name {
+                *outcome = Outcome::default();
+            }
+        }
+
         let refused = parking_lot::Mutex::default();
         Self { context, link, written: Mutex::default(), schemas: Mutex::default(), refused }
     }
@@ -209,7 +221,7 @@ impl<'a> LinkSync<'a> {
     }
 
     /// Records source partitions that cannot be mirrored as a problem in the sync round's outcome.
-    fn name_missing_partitions(&self, round: &mut Round<'_>, topics: &[Mirrored]) {
+    fn report_missing_partitions(&self, round: &mut Round<'_>, topics: &[Mirrored]) {
         let refused = self.refused.lock();
         for (topic, _) in topics {
             if let Some(why) = refused.reason(topic.id, topic.partitions.len()) {
@@ -235,14 +247,16 @@ impl<'a> LinkSync<'a> {
         live.map(|(topic, mirror)| (topic.clone(), mirror)).collect()
     }
 
-    /// Whether a switch asks for the rounds itself, or all topics have taken the place of their source.
+    /// Whether the regular rounds are suspended: a switch asks for the rounds itself, or all topics
+    /// have taken the place of their source.
     fn is_at_rest(&self, image: &Image) -> bool {
-        let mut own = mirrors::mirrors(image).filter(|it| it.1.link == self.link.name).peekable();
+        let mut own =
+            mirrors::mirrors(image).filter(|(_, mirror)| mirror.link == self.link.name).peekable();
         switches::arriving(image, &self.link.name).is_some()
             || (own.peek().is_some() && own.all(|(_, mirror)| mirror.handover.is_some()))
     }
 
-    /// Runs a sync round at each interval, for ever.
+    /// Runs a sync round at each interval, for ever, while this broker is the link coordinator.
     pub(super) async fn run(&self) {
         let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
         let mut last = None::<Instant>;
@@ -253,12 +267,19 @@ impl<'a> LinkSync<'a> {
             if !link_coordinator::is_here(self.context, &image) || self.is_at_rest(&image) {
                 continue;
             }
+
             let topics = self.live_topics(&image);
             let is_due = last.is_none_or(|last| last.elapsed() >= interval);
             // Rewinds offsets soon after a failback's truncation, before consumers have made new progress here.
-            let is_cut = |one: &&Mirrored| is_running(one) && groups::awaits_rewind(&image, &one.0);
-            let cut: Vec<_> = topics.iter().filter(is_cut).cloned().collect();
+            let cut: Vec<_> = topics
+                .iter()
+                .filter(|(topic, mirror)| {
+                    is_running(mirror) && groups::awaits_rewind(&image, topic)
+                })
+                .cloned()
+                .collect();
             drop(image);
+
             if is_due {
                 self.round(RoundReason::Interval, &topics).await;
                 last = Some(Instant::now());
@@ -272,7 +293,8 @@ impl<'a> LinkSync<'a> {
         }
     }
 
-    /// Asks the source for its schemas whenever readers of masked fields on this broker wait for them.
+    /// Copies the source's schemas at once whenever readers of masked fields on this broker wait
+    /// for them.
     pub(super) async fn serve_readers(&self) {
         while self.link.is_on(SCHEMAS) {
             sleep(TICK).await;
@@ -280,12 +302,13 @@ impl<'a> LinkSync<'a> {
             if doubts.is_empty() {
                 continue;
             }
+
             let settling = Box::pin(async {
-                let source = self.source(RoundReason::Interval, &[]).await?;
+                let source = self.connect_to_source(RoundReason::Interval, &[]).await?;
                 let mut round = self.begin(RoundReason::Interval, source);
                 masks::settle(&mut round, &mut *self.schemas.lock().await, doubts).await
             });
-            if let Err(why) = until(Instant::now() + PART_MAX, settling).await {
+            if let Err(why) = until(Instant::now() + PART_TIMEOUT, settling).await {
                 tracing::warn!(link = %self.link.name, why = %plain_reason(&why), "readers of masked fields wait for schemas");
                 sleep(READERS_PAUSE).await;
             }
@@ -297,63 +320,82 @@ impl<'a> LinkSync<'a> {
         self.round(RoundReason::GracefulStop, topics).await
     }
 
-    /// The final round for topics that fail over. It ends soon, even without a source. Returns whether the failover may
-    /// be finished: not while offsets are beyond the stop only because the controller was unavailable.
+    /// Runs the last sync round for topics that fail over. It ends soon, even without a source.
+    ///
+    /// Returns whether the failover may be finished. It may not if the controller has not confirmed
+    /// the rewind of the groups' offsets, because some of them may then still be beyond the stop.
     pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> bool {
-        if !topics.is_empty() {
-            // A sync round stuck on a dead source may hold the lock. It writes no more offsets for these topics.
-            let written = self.written.try_lock().ok();
-            let none = machine::Written::default();
-            if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
-                return false;
-            }
-            drop(written);
-            self.round(RoundReason::FailOver, topics).await;
+        if topics.is_empty() {
+            return true;
         }
+
+        // A sync round stuck on a dead source may hold the lock. It writes no more offsets for these topics.
+        let written = self.written.try_lock().ok();
+        let none = machine::Written::default();
+        if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
+            return false;
+        }
+        drop(written);
+
+        self.round(RoundReason::FailOver, topics).await;
         true
     }
 
     /// Whether no partition of `topics` that this broker leads has heard from the source lately.
     fn is_silent(&self, topics: &[Mirrored]) -> bool {
         let since = self.context.clock.now() - SILENT_MS;
-        let all = Mirrors::of(self.context).progress.lock();
+        let progress = Mirrors::of(self.context).progress.lock();
         let ids = topics.iter().flat_map(|(topic, _)| topic.registrations().map(|(id, _)| id));
-        let last = ids.filter_map(|id| all.get(&id)?.lock().contact_at).max();
+        let last = ids.filter_map(|id| progress.get(&id)?.lock().contact_at).max();
         last.is_none_or(|last| last < since)
     }
 
     /// Connects to the source cluster for a sync round.
-    async fn source(&self, occasion: RoundReason, topics: &[Mirrored]) -> Result<Cluster, String> {
+    async fn connect_to_source(
+        &self,
+        occasion: RoundReason,
+        topics: &[Mirrored],
+    ) -> Result<Cluster, String> {
         let settings = source::settings(self.context, self.link).await?;
         if occasion == RoundReason::FailOver {
             // Tries the source even if it has been silent: the topics may have been paused, or have other leaders.
             let limit = if self.is_silent(topics) { GREETING_MAX } else { FAIL_OVER_MAX };
-            let greeting = Box::pin(source::greeted(self.link, settings));
-            let greeted = timeout_at(Instant::now() + limit, greeting).await;
-            return greeted
+            let connecting = Box::pin(source::connect_to_any(self.link, settings));
+            return timeout_at(Instant::now() + limit, connecting)
+                .await
                 .map_err(|_| "The source does not answer.".to_owned())?
                 .map_err(at_source);
         }
+
         let mut source = source::cluster(self.link, settings);
         // Without topics, the sync may never contact the source, and a wrong address or password would go unnoticed.
-        let is_used = mirrors::mirrors(&self.context.image()).any(|it| it.1.link == self.link.name);
+        let is_used = mirrors::mirrors(&self.context.image())
+            .any(|(_, mirror)| mirror.link == self.link.name);
         if !is_used && let Err(error) = Box::pin(source.node_ids()).await {
             return Err(at_source(source.with_cause(error)));
         }
         Ok(source)
     }
 
+    /// A client for this cluster that acts as the link's owner.
     fn here(&self) -> Cluster {
         let client_id = format!("mirror-copier-{}", self.link.name);
-        Registry::of(self.context.clone()).cluster(&owner::of(self.link), client_id)
+        Registry::of(self.context.clone()).cluster(&owner::caller(self.link), client_id)
     }
 
-    /// Rewinds group offsets beyond a truncation or a stop. Needs no source. False unless the controller confirms.
+    /// Rewinds the groups' offsets that are beyond a truncation or a stop. This needs no source.
+    /// Returns false if the controller was asked to confirm the topics' state, and has not.
     async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) -> bool {
         let mut here = self.here();
         let mut fence = Fence::default();
-        let home = (&mut here, &mut fence);
-        let work = Box::pin(groups::rewind(self.context, self.link, home, topics, written));
+        let work = Box::pin(groups::rewind(
+            self.context,
+            self.link,
+            &mut here,
+            &mut fence,
+            topics,
+            written,
+        ));
         if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
             self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
         }
@@ -361,32 +403,34 @@ impl<'a> LinkSync<'a> {
     }
 
     fn begin(&self, occasion: RoundReason, source: Cluster) -> Round<'a> {
-        let context = self.context;
-        let link = self.link;
-        let (fence, outcome) = Default::default();
         Round {
-            context,
-            link,
+            context: self.context,
+            link: self.link,
             occasion,
             source,
             here: self.here(),
-            fence,
-            outcome,
+            fence: Fence::default(),
+            outcome: Outcome::default(),
             lacks_consent: false,
         }
     }
 
-    /// Runs one sync round. Returns whether nothing holds up a graceful stop.
+    /// Runs the parts of one sync round for `topics`, and notes the outcome of each. Returns false
+    /// if the source cannot be reached, or if a graceful stop must wait: because offsets were not
+    /// synced, or masked fields would be lost.
     async fn round(&self, occasion: RoundReason, topics: &[Mirrored]) -> bool {
         let link = self.link;
         let began = Instant::now();
-        let is_wanted = |part: &Part| match occasion {
-            RoundReason::Interval => is_on(link, *part),
-            RoundReason::Alignment => *part == Part::Settings,
-            _ => is_on(link, *part) && *part != Part::Topics,
-        };
-        let parts: Vec<_> = Part::ALL.into_iter().filter(is_wanted).collect();
-        let source = match self.source(occasion, topics).await {
+        let parts: Vec<_> = Part::ALL
+            .into_iter()
+            .filter(|part| match occasion {
+                RoundReason::Interval => is_on(link, *part),
+                RoundReason::Alignment => *part == Part::Settings,
+                _ => is_on(link, *part) && *part != Part::Topics,
+            })
+            .collect();
+
+        let source = match self.connect_to_source(occasion, topics).await {
             Ok(source) => source,
             Err(why) => {
                 for part in parts {
@@ -395,13 +439,16 @@ impl<'a> LinkSync<'a> {
                 return false;
             }
         };
+
         let mut round = self.begin(occasion, source);
         for part in parts {
+            // In a failover, all parts share one short time limit.
             let end = match occasion {
                 RoundReason::FailOver => began + FAIL_OVER_MAX,
-                _ => Instant::now() + PART_MAX,
+                _ => Instant::now() + PART_TIMEOUT,
             };
             let ended = until(end, Box::pin(self.copy(part, &mut round, topics))).await;
+
             let mut outcome = std::mem::take(&mut round.outcome);
             outcome.problem = ended.err().or(outcome.problem);
             let holds_up =
@@ -414,15 +461,17 @@ impl<'a> LinkSync<'a> {
         true
     }
 
+    /// Runs one part of a sync round.
     async fn copy(&self, part: Part, round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
         match part {
             Part::Groups => {
-                let running: Vec<_> = topics.iter().filter(|it| is_running(it)).cloned().collect();
+                let running: Vec<_> =
+                    topics.iter().filter(|(_, mirror)| is_running(mirror)).cloned().collect();
                 groups::copy(round, &running, &mut *self.written.lock().await).await
             }
             Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await.map(drop),
             Part::Settings => {
-                self.name_missing_partitions(round, topics);
+                self.report_missing_partitions(round, topics);
                 topics::copy_settings(round, topics).await
             }
             Part::Acls => access::copy_acls(round).await,
@@ -432,14 +481,16 @@ impl<'a> LinkSync<'a> {
         }
     }
 
+    /// Stores the outcome of a part for the link's status, and logs a new problem.
     pub(super) fn note(&self, part: Part, mut outcome: Outcome) {
         outcome.problem = outcome.problem.as_deref().map(plain_reason);
         outcome.at = self.context.clock.now();
         let links = mirrors::links(&self.context.image());
         let name = &self.link.name;
-        let mut all = Mirrors::of(self.context).copied.lock();
-        all.retain(|(known, _), _| links.iter().any(|link| link.name == *known));
-        let (last, failures) = all.entry((name.clone(), part)).or_default();
+
+        let mut outcomes = Mirrors::of(self.context).copied.lock();
+        outcomes.retain(|(link_name, _), _| links.iter().any(|link| link.name == *link_name));
+        let (last, failures) = outcomes.entry((name.clone(), part)).or_default();
         if let Some(why) = outcome.problem.as_ref()
             && last.problem != outcome.problem
         {

@@ -19,8 +19,9 @@ use vltava_protocol::mirrors::state::Phase;
 /// The most entries in one request to the controller.
 const ENTRIES_MAX: usize = 1_000;
 
-/// The fingerprints of a link's copies. Each has the cluster that has made the item, and the one that it came from.
-fn of_link<'a>(
+/// The fingerprints of a link's copies. Each comes with the ids of the cluster that created the
+/// item, and of the cluster from which it was copied.
+fn copies_of_link<'a>(
     image: &'a Image,
     link: &str,
     part: Part,
@@ -29,10 +30,13 @@ fn of_link<'a>(
     entries.filter_map(|(item, clusters)| Some((item, clusters.split_once('\n')?)))
 }
 
-/// The origins of the copies of all links.
+/// The cluster that created each copied item, by fingerprint, over all links.
 pub(crate) fn all(image: &Image, part: Part) -> BTreeMap<String, String> {
-    let all = mirrors::links(image).into_iter().flat_map(|link| of_link(image, &link.name, part));
-    all.map(|(item, (origin, _))| (item.to_owned(), origin.to_owned())).collect()
+    mirrors::links(image)
+        .into_iter()
+        .flat_map(|link| copies_of_link(image, &link.name, part))
+        .map(|(item, (origin, _))| (item.to_owned(), origin.to_owned()))
+        .collect()
 }
 
 impl Round<'_> {
@@ -51,7 +55,7 @@ impl Round<'_> {
         }
     }
 
-    /// The source by its id alone, which every Kafka tells.
+    /// Describes the source by its cluster id alone, which any Kafka reports.
     async fn source_side(&mut self) -> Result<Side, String> {
         let metadata = self.source.metadata(Some(&[]), false).await.map_err(at_source)?;
         Ok(Side::with_id(metadata.cluster_id.unwrap_or_default()))
@@ -74,13 +78,17 @@ impl Round<'_> {
         }
     }
 
-    /// Whether a switch has handed this cluster's clients to the source. All that both have is then the source's.
+    /// Whether a switch has handed this cluster's clients to the source. Whatever both clusters
+    /// have then counts as the source's.
     pub(super) fn has_handed_over(&self) -> bool {
         switches::moved(&self.context.image()).is_some_and(|switch| switch.link == self.link.name)
     }
 
-    /// Stores the origins of the items that are about to be copied, and returns those. `theirs` are the wanted items of
-    /// the source, and `ours` those that are here, by fingerprint. Also returns the copies whose original is gone.
+    /// Decides which items to copy and which copies to remove, and returns both. The origins of the
+    /// new copies are stored in the metadata first.
+    ///
+    /// `theirs` are the wanted items of the source, and `ours` the items here, by fingerprint. An
+    /// item that this cluster has created is never copied back.
     pub(super) async fn trace(
         &mut self,
         part: Part,
@@ -91,42 +99,56 @@ impl Round<'_> {
         let image = self.context.image();
         let has_handed_over = self.has_handed_over();
         origins.retain(|_, origin| !has_handed_over || *origin != self.context.cluster_id);
-        let known = BTreeMap::from_iter(of_link(&image, &self.link.name, part));
+        let recorded = BTreeMap::from_iter(copies_of_link(&image, &self.link.name, part));
+
         let mut missing = BTreeSet::new();
-        let mut gone = BTreeSet::new();
         let mut changes = Vec::new();
-        for item in
-            theirs.iter().filter(|item| origins.get(*item) != Some(&self.context.cluster_id))
-        {
-            missing.extend((!ours.contains(item)).then(|| item.clone()));
-            if (has_handed_over || !ours.contains(item)) && !known.contains_key(item.as_str()) {
+        for item in theirs {
+            let origin = origins.get(item);
+            if origin == Some(&self.context.cluster_id) {
+                continue;
+            }
+            let is_missing = !ours.contains(item);
+            if is_missing {
+                missing.insert(item.clone());
+            }
+            if (has_handed_over || is_missing) && !recorded.contains_key(item.as_str()) {
                 changes.push((
                     item.as_str(),
-                    Some(format!("{}\n{}", origins.get(item).unwrap_or(&side.id), side.id)),
+                    Some(format!("{}\n{}", origin.unwrap_or(&side.id), side.id)),
                 ));
             }
         }
+
         // Once a topic has moved here, its clients must not depend on what becomes of the old cluster.
-        let is_standby = mirrors::mirrors(&image).all(|(_, it)| {
-            it.link != self.link.name || !matches!(it.phase, Phase::Sealing | Phase::Stopped)
+        let is_standby = mirrors::mirrors(&image).all(|(_, mirror)| {
+            mirror.link != self.link.name
+                || !matches!(mirror.phase, Phase::Sealing | Phase::Stopped)
         });
-        for (item, (_, from)) in
-            known.into_iter().filter(|(item, _)| part != Part::Schemas && !theirs.contains(*item))
-        {
-            if ours.contains(item) {
-                gone.extend((is_standby && from == side.id).then(|| item.to_owned()))
-            } else {
-                changes.push((item, None))
+        let mut gone = BTreeSet::new();
+        for (item, (_, copied_from)) in recorded {
+            // Schemas are never removed.
+            if part == Part::Schemas || theirs.contains(item) {
+                continue;
+            }
+            if !ours.contains(item) {
+                // Both the original and the copy are gone, so their entry can go too.
+                changes.push((item, None));
+            } else if is_standby && copied_from == side.id {
+                gone.insert(item.to_owned());
             }
         }
+
         self.store(part, &changes).await?;
         Ok([missing, gone])
     }
 
+    /// Has the controller store the origins of items. An entry without a value is removed.
     async fn store(&self, part: Part, changes: &[(&str, Option<String>)]) -> Ended {
-        for some in changes.chunks(ENTRIES_MAX) {
-            let entries =
-                some.iter().map(|(item, value)| (format!("{}:{item}", part.name()), value.clone()));
+        for chunk in changes.chunks(ENTRIES_MAX) {
+            let entries = chunk
+                .iter()
+                .map(|(item, value)| (format!("{}:{item}", part.name()), value.clone()));
             let request =
                 alter_request(vec![resource_with((REPORT, &self.link.name), "copies", entries)]);
             let response = self
@@ -135,11 +157,11 @@ impl Round<'_> {
                 .send(request)
                 .await
                 .ok()
-                .and_then(|mut it| it.responses.pop());
+                .and_then(|mut response| response.responses.pop());
             // The second code is that of an earlier release, which stores no origins.
-            if !response
-                .is_some_and(|it| [0, ErrorCode::UnknownTopicId.code()].contains(&it.error_code))
-            {
+            if !response.is_some_and(|response| {
+                [0, ErrorCode::UnknownTopicId.code()].contains(&response.error_code)
+            }) {
                 return Err("The controller has not stored where the copies come from.".to_owned());
             }
         }

@@ -20,6 +20,7 @@ pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {
     if resource.resource_type != LINK || resource.configs.iter().all(is_harmless) {
         return;
     }
+
     let value = format!("{} {}", call.session.peer.ip(), call.session.principal().as_str());
     resource.configs.retain(|config| config.name != OWNER);
     let name = OWNER.to_owned();
@@ -28,13 +29,13 @@ pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {
 }
 
 /// The identity of the link's owner, with the address from which the owner changed the link.
-pub(super) fn of(link: &Link) -> Caller {
-    let known = link.get(OWNER).and_then(|text| {
+pub(super) fn caller(link: &Link) -> Caller {
+    let owner = link.get(OWNER).and_then(|text| {
         let (address, principal) = text.split_once(' ')?;
         // The link stores no groups, and must not be a way round their denials.
         let principal = Principal::of(principal).in_groups(Groups::default().partial());
         Some(Caller { principal, address: address.parse().ok()? })
     });
     let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    known.unwrap_or_else(|| Caller { principal: Principal::anonymous(), address })
+    owner.unwrap_or_else(|| Caller { principal: Principal::anonymous(), address })
 }

@@ -59,8 +59,10 @@ impl Reading {
         Ok(())
     }
 
-    /// The source's schemas under the names that they have here. A link with a prefix has only those of its topics:
-    /// the present ones, and those in `new`.
+    /// Reads the source's schemas, and returns them under the names that they have here.
+    ///
+    /// A link with a prefix gets only the schemas of its topics: those that it mirrors already, and
+    /// those in `new`.
     async fn read(
         &mut self,
         context: &Context,
@@ -72,8 +74,10 @@ impl Reading {
         if link.prefix().is_none() {
             return caught_up.map(|()| self.state.clone());
         }
-        let all = match caught_up {
-            // A source that runs Vltava then tells just the subjects that the link's user may read.
+
+        let schemas = match caught_up {
+            // The link's user may not read the schemas topic. A source that runs Vltava then lists
+            // just the subjects that the user may read.
             Err(denial)
                 if denial.code() == Some(ErrorCode::TopicAuthorizationFailed)
                     && link.get(SCHEMAS_TOPIC).is_none() =>
@@ -89,23 +93,30 @@ impl Reading {
             }
             caught_up => caught_up.map(|()| self.state.clone())?,
         };
+
         let image = context.image();
         let filter = link.filter("schemas");
         // Another cluster may have taken the source's address, and its ids mean other schemas.
-        let mut own = mirrors::mirrors(&image)
-            .map(|it| it.1)
-            .filter(|it| it.link == link.name && it.source_name.is_some());
-        if let Some(mirror) = own.find(|it| it.source_cluster != self.cluster) {
+        let from_other_cluster =
+            mirrors::mirrors(&image).map(|(_, mirror)| mirror).find(|mirror| {
+                mirror.link == link.name
+                    && mirror.source_name.is_some()
+                    && mirror.source_cluster != self.cluster
+            });
+        if let Some(mirror) = from_other_cluster {
             let why = format!(
                 "The link's schemas are those of the cluster {}: use a link with another name.",
                 mirror.source_cluster
             );
             return Err(ClientError::Unsupported(why));
         }
+
         let topics = live_names(&image, &link.name).into_iter().chain(new).collect();
-        Ok(all.renamed(&context_of(&link.name), &topics, &|subject| filter.matches(subject)))
+        Ok(schemas.renamed(&context_of(&link.name), &topics, &|subject| filter.matches(subject)))
     }
 
+    /// Applies the new records of the source's schemas topic `name`, up to its high watermark.
+    /// Reading starts over if the topic was created again, or if the next offset is out of range.
     async fn catch_up(&mut self, source: &mut Cluster, name: &str) -> Result<(), ClientError> {
         let metadata = source.metadata(Some(&[name.to_owned()]), false).await?;
         for topic in &metadata.topics {
@@ -115,19 +126,23 @@ impl Reading {
             }
         }
         self.cluster = metadata.cluster_id.unwrap_or_default();
+
         let leader = source.connect_to_leader(name, 0).await?;
-        let place = TopicPartition::new(name, 0);
+        let partition = TopicPartition::new(name, 0);
         loop {
             self.check_size(Instant::now())?;
-            let request = fetch::request([Target::from(&place).read_from(self.next, FETCH_BYTES)]);
+            let request =
+                fetch::request([Target::from(&partition).read_from(self.next, FETCH_BYTES)]);
             let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
             if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-                let next = list_offset(source, &place, EARLIEST, 0).await?;
+                let next = list_offset(source, &partition, EARLIEST, 0).await?;
                 *self = Self { topic: self.topic, next, ..Self::default() };
             }
             ClientError::check(data.error_code, None)?;
-            let before = self.next;
-            let chunk = Chunk::new(place.clone(), before, data.records.unwrap_or_default());
+
+            let fetch_offset = self.next;
+            let chunk =
+                Chunk::new(partition.clone(), fetch_offset, data.records.unwrap_or_default());
             chunk.records_within(BATCH_BYTES_MAX, |header, record| {
                 if let Some(key) = record.key
                     && !header.is_control()
@@ -139,7 +154,7 @@ impl Reading {
                 ControlFlow::Continue(())
             })?;
             self.next = chunk.end()?;
-            if self.next >= data.high_watermark || self.next == before {
+            if self.next >= data.high_watermark || self.next == fetch_offset {
                 return Ok(());
             }
         }
@@ -157,7 +172,8 @@ pub(crate) struct Lacking {
     pub(crate) conflicts: BTreeSet<String>,
 }
 
-/// Compares the registries before topics begin. A link with a prefix first brings the schemas of the `new` ones.
+/// Compares the two registries before topics start to be mirrored. A link with a prefix first
+/// copies the schemas of the `new` topics.
 pub(crate) async fn before_start(
     context: &Arc<Context>,
     link: &Link,
@@ -170,8 +186,9 @@ pub(crate) async fn before_start(
         }
         theirs => theirs.map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?,
     };
+
     let ours = if link.prefix().is_some() && link.is_on(SCHEMAS) {
-        store(context, link, (&theirs, &context_of(&link.name)), None, &mut Outcome::default())
+        store(context, link, &theirs, &context_of(&link.name), None, &mut Outcome::default())
             .await?
     } else {
         Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?
@@ -183,7 +200,8 @@ fn topic_of(link: &Link) -> &str {
     link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim()
 }
 
-/// Returns the source's registry, and this cluster's as it is afterwards.
+/// Copies the schemas that this cluster lacks. Returns the source's registry, and this cluster's as
+/// it is afterwards.
 pub(super) async fn copy(
     round: &mut Round<'_>,
     reading: &mut Reading,
@@ -195,8 +213,11 @@ pub(super) async fn copy(
         .await
         .map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
+
     let mut name = context_of(&link.name);
     let mut only = None;
+    // Without a prefix both clusters have the same subjects, so a schema must not return to its
+    // origin.
     if link.prefix().is_none() {
         let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
         let lacking =
@@ -208,27 +229,35 @@ pub(super) async fn copy(
         name = reading.cluster.clone();
         only = Some(missing);
     }
-    let ours = store(context, link, (&theirs, &name), only, &mut round.outcome).await?;
+    let ours = store(context, link, &theirs, &name, only, &mut round.outcome).await?;
     Ok([theirs, ours])
 }
 
-/// Stores the missing versions of the registry `name`, or `only` those with some fingerprints, and then the comparison.
+/// Registers the versions of the source's registry, `theirs`, that this cluster lacks, or `only`
+/// those with the given fingerprints. Then stores the comparison of the two registries under the
+/// source's `name`. Returns this cluster's registry as it is afterwards.
 async fn store(
     context: &Arc<Context>,
     link: &Link,
-    (theirs, name): (&State, &str),
+    theirs: &State,
+    name: &str,
     only: Option<BTreeSet<String>>,
     outcome: &mut Outcome,
 ) -> Result<State, String> {
-    let (registry, owner) = (Registry::of(context.clone()), owner::of(link));
+    let registry = Registry::of(context.clone());
+    let owner = owner::caller(link);
     let ours = registry.state().await.ok_or(UNREADABLE)?;
-    let mut fail =
-        |name: &str, why: String| _ = outcome.problem.get_or_insert(format!("'{name}': {why}"));
+
+    let mut fail = |name: &str, why: String| {
+        outcome.problem.get_or_insert(format!("'{name}': {why}"));
+    };
     for (subject, step) in theirs.copies_for(&ours) {
         outcome.seen += 1;
         match step {
             Ok(Some(request))
-                if only.as_ref().is_some_and(|it| !it.contains(&fingerprint(&request.body))) =>
+                if only
+                    .as_ref()
+                    .is_some_and(|only| !only.contains(&fingerprint(&request.body))) =>
             {
                 outcome.skipped += 1
             }
@@ -248,6 +277,7 @@ async fn store(
             }
         }
     }
+
     let ours = registry.state().await.ok_or(UNREADABLE)?;
     let Some(request) = theirs.comparison_for(&ours, name) else {
         return Ok(ours);

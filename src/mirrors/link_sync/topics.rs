@@ -20,25 +20,26 @@ const STARTS_MAX: u64 = 500;
 pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     let filter = round.link.filter("topics");
     let topics = round.source.metadata(None, false).await.map_err(at_source)?.topics;
-    let names = topics
-        .into_iter()
-        .filter(|it| it.error_code == 0)
-        .filter_map(|it| Some((it.name?, it.topic_id)));
     // Topics that begin with `_` hold the state of a cluster, or of its schema registry.
-    let mut names: Vec<_> =
-        names.filter(|(it, _)| !it.starts_with('_') && filter.matches(it)).collect();
+    let mut names: Vec<_> = topics
+        .into_iter()
+        .filter(|topic| topic.error_code == 0)
+        .filter_map(|topic| Some((topic.name?, topic.topic_id)))
+        .filter(|(name, _)| !name.starts_with('_') && filter.matches(name))
+        .collect();
     // A topic that was deleted here must not return from its mirror.
-    let own = round.mirrored_at_source().await?.mirrored;
-    names.retain(|(name, _)| !own.contains_key(name));
+    let mirrored_from_here = round.mirrored_at_source().await?.mirrored;
+    names.retain(|(name, _)| !mirrored_from_here.contains_key(name));
+
     let renamed = live_names(&round.context.image(), &round.link.name);
-    for some in names.chunks(BATCH) {
+    for chunk in names.chunks(BATCH) {
         let image = round.context.image();
         let mut missing = Vec::new();
-        for (theirs, their_id) in some {
+        for (theirs, their_id) in chunk {
             round.outcome.seen += 1;
             let name = renamed.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
             if let Some(id) = image.topics.id(&name) {
-                let rival = rival(&image, &round.link.name, id, *their_id);
+                let rival = describe_rival(&image, &round.link.name, id, *their_id);
                 round.outcome.skipped +=
                     u64::from(rival.is_some() || mirrors::mirror_of(&image, id).is_none());
                 if let Some(rival) = rival {
@@ -48,6 +49,7 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
                 missing.push(name);
             }
         }
+
         let starting = many::start(&mut round.here, &round.link.name, &missing, Start::default());
         for (name, result) in starting.await {
             match result {
@@ -59,21 +61,29 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     Ok(())
 }
 
-/// What the topic `ours` is, unless it has the records of the source's topic `theirs`, or once had.
-fn rival(image: &Image, link: &str, ours: TopicId, theirs: TopicId) -> Option<String> {
+/// Describes the local topic `ours` if it is in the way of the source's topic `theirs`, which would
+/// get the same name. `None` if it has the records of that topic, or once had.
+fn describe_rival(image: &Image, link: &str, ours: TopicId, theirs: TopicId) -> Option<String> {
     match mirrors::mirror_of(image, ours) {
         _ if ours == theirs => None,
         None => Some("this cluster's own topic".to_owned()),
-        Some(it) if it.source_topic == theirs && (it.link == link || !theirs.is_zero()) => None,
-        Some(it) if it.link != link => Some(format!("a topic of the cluster mirror '{}'", it.link)),
-        Some(it) if it.source_topic.is_zero() || it.phase != Phase::Stopped => None,
+        Some(mirror)
+            if mirror.source_topic == theirs && (mirror.link == link || !theirs.is_zero()) =>
+        {
+            None
+        }
+        Some(mirror) if mirror.link != link => {
+            Some(format!("a topic of the cluster mirror '{}'", mirror.link))
+        }
+        Some(mirror) if mirror.source_topic.is_zero() || mirror.phase != Phase::Stopped => None,
         Some(_) => Some("the copy of an earlier topic".to_owned()),
     }
 }
 
 /// How far a topic's settings follow the source now. A shorter retention must not delete the records that a pause, a
 /// failure or a failover is meant to preserve.
-fn extent(image: &Image, (topic, mirror): &Mirrored, occasion: RoundReason) -> Extent {
+fn extent(image: &Image, mirrored: &Mirrored, occasion: RoundReason) -> Extent {
+    let (topic, mirror) = mirrored;
     let mut partitions = mirrors::all_stored(image, topic).into_iter();
     let is_held = partitions.any(|(_, stored)| stored.keep.is_some() || stored.failure.is_some());
     match occasion {
@@ -83,36 +93,47 @@ fn extent(image: &Image, (topic, mirror): &Mirrored, occasion: RoundReason) -> E
     }
 }
 
+/// Copies the source's settings to the mirrored `topics`, as far as [`extent`] allows for each.
 pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
     let confirmed = round.confirmed(topics).await?;
     let names: Vec<_> = confirmed.iter().map(name_at_source).collect();
     let mut answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
     let context = round.context;
     let rules = Rules::new(&round.context.config.load(), round.link);
-    for some in confirmed.chunks(BATCH) {
+
+    for chunk in confirmed.chunks(BATCH) {
         let image = context.image();
         let mut resources = Vec::new();
         let mut touched = Vec::new();
         // Skips topics whose mirror state has changed since the sync round began, such as by a stop.
-        for one in some.iter().filter(|one| is_current(context, one)) {
-            let name = &*one.0.name;
+        for mirrored in chunk.iter().filter(|mirrored| is_current(context, mirrored)) {
+            let (topic, mirror) = mirrored;
+            let name = &*topic.name;
             round.outcome.seen += 1;
-            let theirs = answer
-                .topics
-                .remove(one.1.name_at_source(name))
-                .map(|told| told.map_err(at_source))
-                .unwrap_or_else(|| Err("The source returned no settings.".to_owned()));
-            let Ok(theirs) = theirs.map_err(|why| round.fail(name, why)) else { continue };
+            let theirs = match answer.topics.remove(mirror.name_at_source(name)) {
+                Some(Ok(theirs)) => theirs,
+                Some(Err(error)) => {
+                    round.fail(name, at_source(error));
+                    continue;
+                }
+                None => {
+                    round.fail(name, "The source returned no settings.");
+                    continue;
+                }
+            };
+
             if let Some(why) = rules.refused(&theirs) {
                 round.fail(name, format!("This cluster rejects a setting of the source: {why}"));
             }
-            Box::pin(masks::check_consent(round, one.1.name_at_source(name), &theirs)).await;
+            Box::pin(masks::check_consent(round, mirror.name_at_source(name), &theirs)).await;
+
             let ours = image.configs.topic(name).map(|ours| &**ours);
-            let extent = extent(&image, one, round.occasion);
+            let extent = extent(&image, mirrored, round.occasion);
             let mut changes = rules.changes(&theirs, ours, extent);
             if extent == Extent::All && !answer.is_complete {
                 let safe = rules.changes(&theirs, ours, Extent::NoLoss);
-                if std::mem::replace(&mut changes, safe) != changes {
+                if safe != changes {
+                    changes = safe;
                     round.fail(
                         name,
                         "The topic's retention is not reduced until all of the source's brokers answer.",
@@ -120,15 +141,16 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
                 }
             }
             if !changes.is_empty() {
-                touched.push(one);
+                touched.push(mirrored);
                 resources.push(change(TOPIC, name, changes));
             }
         }
+
         if !resources.is_empty() {
             round.fence.pass(context, &touched).await?;
             let request = alter_request(resources);
-            for one in round.here.ask(&request).await.map_err(in_this_cluster)?.responses {
-                round.count(&one.resource_name, one.error_code, one.error_message);
+            for response in round.here.ask(&request).await.map_err(in_this_cluster)?.responses {
+                round.count(&response.resource_name, response.error_code, response.error_message);
             }
         }
     }

@@ -15,30 +15,36 @@ use vltava_runtime::together::together;
 /// The most partitions that are asked at once.
 const ASKED_MAX: usize = 256;
 
+/// Collects the end offsets of the partitions that this broker leads in the switch `id`: the final
+/// ends of fenced topics at the source, and the copied ends of mirrored topics at the destination.
+/// A partition that is not ready is listed with the reason.
 pub(super) async fn collect(context: &Context, image: &Image, id: &SwitchId) -> EndsAnswer {
     let mut answer = EndsAnswer::default();
-    let Some(switch) = switches::with(image, &id.peer).filter(|it| it.serial == id.serial) else {
+    let Some(switch) = switches::with(image, &id.peer).filter(|switch| switch.serial == id.serial)
+    else {
         return answer;
     };
-    let led = |topic: &TopicImage| {
-        let replicas = topic.registrations().filter_map(|(id, _)| context.partitions.get(&id));
-        Vec::from_iter(replicas.filter(|replica| replica.leads()))
-    };
-    let fenced =
-        Vec::from_iter(switches::fences(image).filter(|it| it.1 == *id).flat_map(|it| led(it.0)));
+
+    let fenced: Vec<_> = switches::fences(image)
+        .filter(|(_, fenced_by)| fenced_by == id)
+        .flat_map(|(topic, _)| led_replicas(context, topic))
+        .collect();
     let mut ends = Vec::new();
-    for some in fenced.chunks(ASKED_MAX) {
-        ends.extend(some.iter().cloned().zip(together(some.iter().map(final_end)).await));
+    for chunk in fenced.chunks(ASKED_MAX) {
+        let final_ends = together(chunk.iter().map(final_end)).await;
+        ends.extend(chunk.iter().cloned().zip(final_ends));
     }
+
     let mirrored = mirrors::mirrors(image)
-        .filter(|it| it.1.link == switch.link && it.1.source_cluster == id.peer);
-    for replica in mirrored.flat_map(|it| led(it.0)) {
+        .filter(|(_, mirror)| mirror.link == switch.link && mirror.source_cluster == id.peer);
+    for replica in mirrored.flat_map(|(topic, _)| led_replicas(context, topic)) {
         if replica.settings().is_mirrored {
             ends.push((replica.clone(), copied_end(context, image, &replica, id.serial)));
         } else if !mirrors::is_mirrored(image, &replica.name.topic) {
             answer.open.push((replica.name.topic.clone(), replica.name.partition));
         }
     }
+
     for (replica, end) in ends {
         match end {
             Ok(end) => answer.ends.push((replica.name.topic.clone(), replica.name.partition, end)),
@@ -48,7 +54,16 @@ pub(super) async fn collect(context: &Context, image: &Image, id: &SwitchId) -> 
     answer
 }
 
-/// The end of a fenced log. Its actor answers, so no write is under way; and all later leaders know the fence too.
+fn led_replicas(context: &Context, topic: &TopicImage) -> Vec<Arc<Replica>> {
+    topic
+        .registrations()
+        .filter_map(|(id, _)| context.partitions.get(&id))
+        .filter(|replica| replica.leads())
+        .collect()
+}
+
+/// The final end of a fenced log. It is read in the partition's actor, so no write is under way,
+/// and all later leaders know the fence too.
 async fn final_end(replica: &Arc<Replica>) -> Result<Offset, String> {
     let asked = replica.clone();
     let end = replica.with_log(move |log| {
@@ -77,9 +92,11 @@ fn copied_end(
     if let Some(why) = stored.failure.or_else(|| progress.problem.clone()) {
         return Err(why);
     }
+
     let is_ready = progress.checked_for == Some((serial, replica.leader_epoch()))
         && context.clock.now() - progress.last_caught_up_at <= SILENCE_MAX_MS;
-    let view = replica.open_view().filter(|_| is_ready);
-    view.map(|view| view.high_watermark())
-        .ok_or_else(|| "It has not caught up with the source.".to_owned())
+    match replica.open_view() {
+        Some(view) if is_ready => Ok(view.high_watermark()),
+        _ => Err("It has not caught up with the source.".to_owned()),
+    }
 }

@@ -1,4 +1,5 @@
-//! Fences the source's topics after a failover, as soon as the link reaches it. That stays due until it is done.
+//! Fences the source's topics after a failover, so that they take no more writes. This is retried
+//! until the link reaches the source.
 
 use std::time::Duration;
 
@@ -19,39 +20,47 @@ use vltava_protocol::mirrors::switch::{SWITCH, SwitchId};
 use vltava_protocol::mirrors::{TOPICS_MAX, resource_with};
 use vltava_requests::api::context::Context;
 
-/// The pause after a source has not answered, and after it has refused the link's user.
-const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The additional pause after the source has refused the link's user.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
+/// The link coordinator's loop that fences the source of each topic that has failed over.
 pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     loop {
-        sleep(PAUSES[0]).await;
+        sleep(PAUSE).await;
         let image = context.image();
         if !link_coordinator::is_here(context, &image) {
             continue;
         }
-        let due = mirrors::mirrors(&image).filter(|(_, it)| {
-            it.link == link.name
-                && it.phase == Phase::Stopped
-                && it.handover == Some(Handover::FenceDue)
-        });
-        let due = Vec::from_iter(due.map(|(topic, mirror)| (topic.clone(), mirror)));
+
+        let due: Vec<_> = mirrors::mirrors(&image)
+            .filter(|(_, mirror)| {
+                mirror.link == link.name
+                    && mirror.phase == Phase::Stopped
+                    && mirror.handover == Some(Handover::FenceDue)
+            })
+            .map(|(topic, mirror)| (topic.clone(), mirror))
+            .collect();
         if due.is_empty() {
             continue;
         }
+
         let fencing = async {
             let settings = source::settings(context, link).await.map_err(ClientError::Tls)?;
-            fence(context, &mut source::greeted(link, settings).await?, &due).await
+            fence(context, &mut source::connect_to_any(link, settings).await?, &due).await
         };
         let error = Box::pin(fencing).await.err();
         link_sync.note_fencing(error.as_ref());
-        if error.is_some_and(|it| {
-            matches!(it, ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_))
-        }) {
-            sleep(PAUSES[1]).await;
+        if matches!(error, Some(ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_)))
+        {
+            sleep(REFUSAL_PAUSE).await;
         }
     }
 }
 
+/// Fences the `due` topics at the source, and reports each success to the controller. If the source
+/// cannot fence topics, as Apache Kafka cannot, they are reported as unfenced.
 async fn fence(
     context: &Context,
     source: &mut Cluster,
@@ -68,17 +77,22 @@ async fn fence(
             "The link reaches the cluster {id}, which was not the source."
         )));
     }
+
     if let Err(ClientError::Unsupported(_)) =
         questions::ask(source, &MirroredQuestion(String::new())).await
     {
-        leading::send(context, due.iter().map(|one| report(one, Handover::Unfenced)).collect())
-            .await;
+        leading::send_reports(
+            context,
+            due.iter().map(|mirrored| report(mirrored, Handover::Unfenced)).collect(),
+        )
+        .await;
         return Ok(());
     }
-    let by = encode(&SwitchId { peer: context.cluster_id.clone(), serial: 0 });
+
+    let switch_id = encode(&SwitchId { peer: context.cluster_id.clone(), serial: 0 });
     let resources = due.iter().map(|(topic, mirror)| {
         let entries = [
-            (SWITCH, by.clone()),
+            (SWITCH, switch_id.clone()),
             ("topic.id", mirror.source_topic.to_string()),
             ("generation", mirror.generation.to_string()),
         ];
@@ -88,11 +102,17 @@ async fn fence(
             entries.map(|(name, value)| (name, Some(value))),
         )
     });
+
     let mut failed = many::send(source, resources.collect(), TOPICS_MAX, false).await;
+    // A topic that the source no longer has takes no writes either.
     failed.retain(|_, result| {
-        result.as_ref().is_err_and(|it| it.code() != Some(ErrorCode::UnknownTopicOrPartition))
+        result.as_ref().is_err_and(|error| error.code() != Some(ErrorCode::UnknownTopicOrPartition))
     });
     let done = due.iter().filter(|(topic, _)| !failed.contains_key(&*topic.name));
-    leading::send(context, done.map(|one| report(one, Handover::Fenced)).collect()).await;
+    leading::send_reports(
+        context,
+        done.map(|mirrored| report(mirrored, Handover::Fenced)).collect(),
+    )
+    .await;
     failed.into_values().collect()
 }

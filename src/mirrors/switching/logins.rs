@@ -11,8 +11,9 @@ fn protocol_of(context: &Context, image: &Image, listener: &str) -> Option<i16> 
     Some(image.cluster.broker(context.node_id)?.endpoint(listener)?.security_protocol)
 }
 
+/// The logins of the clients that are connected to this broker.
 pub(super) fn present(context: &Context, image: &Image) -> BTreeSet<Login> {
-    let each = context.clients.logins().into_iter().filter_map(|(user, listener, mechanism)| {
+    let logins = context.clients.logins().into_iter().filter_map(|(user, listener, mechanism)| {
         let protocol = protocol_of(context, image, &listener)?;
         Some(Login {
             listener: listener.to_string(),
@@ -21,10 +22,11 @@ pub(super) fn present(context: &Context, image: &Image) -> BTreeSet<Login> {
             user,
         })
     });
-    each.collect()
+    logins.collect()
 }
 
-/// The reason why a login would fail here, as far as that shows without its secret.
+/// The reason why a client's login at the source would fail here, as far as that can be told
+/// without its secret. `None` if it would work.
 pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option<String> {
     let Login { listener, protocol, mechanism: name, user } = login;
     match protocol_of(context, image, listener) {
@@ -40,12 +42,14 @@ pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option
         }
         Some(_) => {}
     }
+
     let security = context.listeners.lock().get(listener)?.upgrade()?.load_full();
     let server = &security.logins.as_ref()?.server;
     let refused =
         format!("{user} cannot log in with {name} on the destination's listener {listener}");
     // A delegation token holds only in the cluster that has issued it.
     let Some(mechanism) = Mechanism::from_name(name) else { return Some(refused) };
+
     let account = user.strip_prefix("User:").unwrap_or(user);
     let is_known = match mechanism.scram() {
         Some(kind) => {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use crate::link_sync::{self, origins};
 use crate::offering;
 use crate::requests::invalid;
-use crate::source::{Opened, unanswered};
+use crate::source::{Opened, source_error};
 use vltava_client::admin;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -44,7 +44,8 @@ pub(super) async fn authorize(call: &Call) -> Result<(), ErrorCode> {
     call.check_cluster(&permissions::CREATE_ACLS).await
 }
 
-/// A link's user may ask about what it may read anyway.
+/// Checks the right to ask a question. Questions about what the caller may read anyway need only
+/// that right, so that a link's user can ask them. All others need the right to switch.
 async fn authorize_question(call: &Call, question: &Question) -> Result<(), ErrorCode> {
     match question {
         // These check each topic, each subject, or the principal of the link.
@@ -64,7 +65,7 @@ async fn authorize_question(call: &Call, question: &Question) -> Result<(), Erro
     }
 }
 
-/// Returns the JSON of the answer to a question.
+/// Answers a question of a switch or of another cluster's link, and returns the answer's JSON.
 pub(super) async fn answer(call: &Call, question: Question) -> Result<String, ApiError> {
     authorize_question(call, &question).await?;
     let context = &*call.context;
@@ -83,8 +84,9 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         Question::Logins => {
             reply::<LoginsQuestion>(LoginsAnswer { logins: logins::present(context, &image) })
         }
-        Question::Admits(AdmitsQuestion(all)) => {
-            let refusals = all.iter().filter_map(|login| logins::refusal(context, &image, login));
+        Question::Admits(AdmitsQuestion(logins_there)) => {
+            let refusals =
+                logins_there.iter().filter_map(|login| logins::refusal(context, &image, login));
             reply::<AdmitsQuestion>(AdmitsAnswer { refusals: refusals.collect() })
         }
         Question::Ends(EndsQuestion(id)) => {
@@ -93,8 +95,8 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         Question::Export(ExportQuestion(id)) => {
             reply::<ExportQuestion>(producers::export(context, &id).await)
         }
-        Question::Import(ImportQuestion(id, all)) => {
-            reply::<ImportQuestion>(producers::import(context, &id, all).await)
+        Question::Import(ImportQuestion(id, imported)) => {
+            reply::<ImportQuestion>(producers::import(context, &id, imported).await)
         }
         Question::Sync(SyncQuestion(link, is_last)) => {
             link_sync::wishes::run(context, &link, is_last).await.map_err(|why| invalid(&why))?;
@@ -119,7 +121,7 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         }
         Question::Topics(TopicsQuestion(link)) => {
             let mut source = Opened::new(context, &image, &link, &[]).await?.source;
-            let topics = admin::topics::names(&mut source).await.map_err(unanswered)?;
+            let topics = admin::topics::names(&mut source).await.map_err(source_error)?;
             reply::<TopicsQuestion>(TopicsAnswer { topics })
         }
         Question::Offer(OfferQuestion { link, address }) => {
@@ -135,6 +137,7 @@ fn reply<Q: TypedQuestion>(answer: Q::Answer) -> String {
     encode(&answer)
 }
 
+/// The endpoints of the live brokers by listener, with remarks on the state of switches.
 fn brokers(context: &Context, image: &Image) -> BrokersAnswer {
     let mut answer = BrokersAnswer { side: side(context, image), ..BrokersAnswer::default() };
     if let Some(link) = &answer.side.moved_to {
@@ -162,18 +165,21 @@ async fn mirrored_from(
     for (topic, mirror) in mirrors::mirrors(image) {
         let is_live = mirror.source_cluster == cluster && mirror.phase != Phase::Stopped;
         if is_live && call.check(&permissions::METADATA_OF_ALL, &topic.name).await.is_ok() {
-            let is_same = mirrors::cut(image, topic.id, 0).is_none()
+            let has_same_offsets = mirrors::cut(image, topic.id, 0).is_none()
                 && mirrors::all_stored(image, topic)
                     .iter()
-                    .all(|(_, it)| it.keep.is_none() && it.failure.is_none());
-            mirrored
-                .insert(topic.name.to_string(), is_same.then(|| mirror.source_topic.to_string()));
+                    .all(|(_, stored)| stored.keep.is_none() && stored.failure.is_none());
+            mirrored.insert(
+                topic.name.to_string(),
+                has_same_offsets.then(|| mirror.source_topic.to_string()),
+            );
         }
     }
     mirrored
 }
 
-/// The body of the answer that the caller gets from the registry, once that has caught up.
+/// Sends a request to this broker's schema registry as the caller, once the registry has caught up.
+/// Returns the body of the response, as an error unless its status is 200.
 async fn ask_registry(call: &Call, method: &str, path: &str, body: &str) -> Result<String, String> {
     let registry = Registry::of(call.context.clone());
     registry.state().await.ok_or("This broker cannot catch up with the schemas topic.")?;
@@ -187,9 +193,13 @@ async fn ask_registry(call: &Call, method: &str, path: &str, body: &str) -> Resu
     if answer.status == 200 { Ok(text) } else { Err(text) }
 }
 
+/// This cluster's state in all switches, without its topics.
 fn side(context: &Context, image: &Image) -> Side {
-    let coordinators =
-        image.topics.by_name(TRANSACTION_TOPIC).into_iter().flat_map(|it| it.partitions.iter());
+    let coordinators = image
+        .topics
+        .by_name(TRANSACTION_TOPIC)
+        .into_iter()
+        .flat_map(|topic| topic.partitions.iter());
     Side {
         id: context.cluster_id.clone(),
         offset: image.provenance.offset,
@@ -200,6 +210,7 @@ fn side(context: &Context, image: &Image) -> Side {
     }
 }
 
+/// The users' topics, with their state in a switch.
 fn topics<'a>(
     context: &Context,
     image: &'a Image,
@@ -207,19 +218,20 @@ fn topics<'a>(
     let config = context.config.load_full();
     image.topics.iter().filter_map(move |topic| {
         let name = &*topic.name;
-        let is_own = name.starts_with("__")
+        let is_internal = name.starts_with("__")
             || name == vltava_protocol::types::APPLIED_TOPIC
             || name == config.schema_registry_topic()
             || name == config.audit_log_topic();
         let is_mirrored = mirrors::is_mirrored(image, name);
         let fence = switches::fence_of(image, topic.id);
-        (!is_own).then(|| {
+        (!is_internal).then(|| {
             (name.to_owned(), Topic { partitions: topic.partitions.len(), is_mirrored, fence })
         })
     })
 }
 
-/// Lets only the side that takes writes give out ids of schemas.
+/// Makes the schema registry read-only on the side that the clients leave, and writable otherwise.
+/// Only the side that takes writes may give out schema ids.
 async fn set_registry(call: &Call, id: &SwitchId, stage: Stage) -> Result<(), ApiError> {
     switches::in_stage(&call.context.image(), id, &[stage])
         .ok_or_else(|| invalid("The switch is in another stage."))?;

@@ -19,7 +19,7 @@ use vltava_runtime::together::together;
 /// The least time between two failed attempts to connect, however many clients ask.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The client by which a broker asks the cluster that it sends its own clients to.
+/// A broker's connection to the cluster that it redirects its own clients to after a switch.
 #[derive(Default)]
 pub(crate) struct Successor {
     client: Option<(Link, Cluster)>,
@@ -38,7 +38,8 @@ pub(super) async fn all(
     let ids = together(links.iter().map(async |link| {
         let settings = source::settings(context, link).await?;
         let asking = async {
-            questions::ask(&mut source::greeted(link, settings).await?, &BrokersQuestion).await
+            questions::ask(&mut source::connect_to_any(link, settings).await?, &BrokersQuestion)
+                .await
         };
         asking.await.map(|answer| answer.side.id).map_err(|error| plain_reason(&error.to_string()))
     }))
@@ -46,15 +47,18 @@ pub(super) async fn all(
     links.into_iter().map(|link| link.name).zip(ids).collect()
 }
 
+/// Returns a connection to the cluster behind the link `name`. The client is reused while the link
+/// stays the same. `None` if connecting fails, or has just failed.
 pub(crate) async fn connect(context: &Context, name: &str) -> Option<Arc<Connection>> {
     let link = mirrors::link(&context.image(), name)?;
     let mut successor = Mirrors::of(context).successor.lock().await;
-    if successor.failed_at.is_some_and(|at| at.elapsed() < PAUSE) {
+    if successor.failed_at.is_some_and(|failed_at| failed_at.elapsed() < PAUSE) {
         return None;
     }
-    let known = successor.client.take().filter(|(known, _)| *known == link);
+
+    let cached = successor.client.take().filter(|(cached_link, _)| *cached_link == link);
     let connecting = async {
-        let mut cluster = match known {
+        let mut cluster = match cached {
             Some((_, cluster)) => cluster,
             None => source::cluster(&link, source::settings(context, &link).await.ok()?)
                 .within(Duration::ZERO),
@@ -62,9 +66,10 @@ pub(crate) async fn connect(context: &Context, name: &str) -> Option<Arc<Connect
         Some((cluster.any().await.ok()?, cluster))
     };
     let (connection, cluster) = connecting.await.unzip();
+
     *successor = Successor {
         failed_at: cluster.is_none().then(Instant::now),
-        client: cluster.map(|it| (link, it)),
+        client: cluster.map(|cluster| (link, cluster)),
     };
     connection
 }

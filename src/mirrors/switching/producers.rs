@@ -13,26 +13,32 @@ pub(super) async fn export(context: &Context, id: &SwitchId) -> ShardsAnswer {
     ask_shards(context, |_| TransactionRequest::Export(id.clone())).await
 }
 
-pub(super) async fn import(context: &Context, id: &SwitchId, all: Vec<Producer>) -> ShardsAnswer {
-    let mut shares = BTreeMap::<_, Vec<Producer>>::new();
-    for producer in all {
-        shares
+pub(super) async fn import(
+    context: &Context,
+    id: &SwitchId,
+    producers: Vec<Producer>,
+) -> ShardsAnswer {
+    let mut by_shard = BTreeMap::<_, Vec<Producer>>::new();
+    for producer in producers {
+        by_shard
             .entry(context.transactions.partition_for(&producer.name))
             .or_default()
             .push(producer);
     }
 
     // This broker does not know the coordinators' topic yet. The asker tries again until all shards have answered.
-    if shares.contains_key(&None) {
+    if by_shard.contains_key(&None) {
         return ShardsAnswer::default();
     }
 
     let request = |shard| {
-        TransactionRequest::Import(id.clone(), shares.remove(&Some(shard)).unwrap_or_default())
+        TransactionRequest::Import(id.clone(), by_shard.remove(&Some(shard)).unwrap_or_default())
     };
     ask_shards(context, request).await
 }
 
+/// Sends each transaction coordinator shard on this broker its `request`, and combines the replies.
+/// Shards that do not answer are missing in the result.
 async fn ask_shards(
     context: &Context,
     mut request: impl FnMut(PartitionId) -> TransactionRequest,
@@ -49,7 +55,7 @@ async fn ask_shards(
         if image
             .topics
             .partition(TRANSACTION_TOPIC, number)
-            .is_none_or(|it| it.leader_epoch != epoch)
+            .is_none_or(|partition| partition.leader_epoch != epoch)
         {
             continue;
         }

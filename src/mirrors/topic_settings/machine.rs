@@ -64,24 +64,31 @@ pub(crate) enum Extent {
 /// The value of a [`RETAINING`] setting that retains everything that either of the two values retains.
 pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
     if key == "cleanup.policy" {
-        let is_shared = |word: &&str| list_items(other).any(|it| it == *word);
-        return list_items(one).filter(is_shared).collect::<Vec<_>>().join(",");
+        // Each policy removes records, so keep only those that both values have.
+        let shared: Vec<_> = list_items(one)
+            .filter(|policy| list_items(other).any(|listed| listed == *policy))
+            .collect();
+        return shared.join(",");
     }
+
     // A negative number means no limit.
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
-    if limit(other) > limit(one) { other } else { one }.to_owned()
+    let wider = if limit(other) > limit(one) { other } else { one };
+    wider.to_owned()
 }
 
 /// Converts the topic settings of older Kafka releases to their current form.
 pub(super) fn modernize(theirs: &mut Theirs) {
-    if let Some(both) = theirs.remove(TIMESTAMP_DIFFERENCE) {
+    if let Some(difference) = theirs.remove(TIMESTAMP_DIFFERENCE) {
         for key in TIMESTAMP_LIMITS {
-            if theirs.get(key).is_none_or(|it| it.value == i64::MAX.to_string()) {
-                theirs.insert(key.to_owned(), both.clone());
+            if theirs.get(key).is_none_or(|setting| setting.value == i64::MAX.to_string()) {
+                theirs.insert(key.to_owned(), difference.clone());
             }
         }
     }
-    if let Some(retention) = theirs.get_mut("retention.ms").filter(|it| it.value.starts_with('-')) {
+    if let Some(retention) =
+        theirs.get_mut("retention.ms").filter(|setting| setting.value.starts_with('-'))
+    {
         "-1".clone_into(&mut retention.value);
     }
 }
@@ -118,9 +125,11 @@ impl Rules {
     /// Whether the topic has masked tags at the source, and gets them here.
     pub(crate) fn copies_masks(&self, theirs: &Theirs) -> bool {
         let mut copied = self.copied(theirs);
-        copied.any(|(key, it)| key == MASKED_TAGS && list_items(&it.value).next().is_some())
+        copied
+            .any(|(key, setting)| key == MASKED_TAGS && list_items(&setting.value).next().is_some())
     }
 
+    /// The source's settings that mirrors copy, and that the link does not exclude.
     fn copied<'a>(&self, theirs: &'a Theirs) -> impl Iterator<Item = (&'a String, &'a Setting)> {
         let is_known = |key: &str| keys::is_marked(keys::TOPIC, key, Mark::Mirrored);
         theirs.iter().filter(move |(key, _)| is_known(key) && self.filter.matches(key))
@@ -134,7 +143,9 @@ impl Rules {
         self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
     }
 
-    /// The changes for a topic that has the settings `ours`. A setting that the source does not report stays.
+    /// The changes that bring a topic with the settings `ours` into line with the source's, as far
+    /// as `extent` allows. A setting that the source does not report stays, and so does one whose
+    /// value this cluster refuses.
     pub(crate) fn changes(
         &self,
         theirs: &Theirs,
@@ -144,112 +155,147 @@ impl Rules {
         let mut changes = Changes::new();
         for (key, setting) in self.copied(theirs) {
             let value = &setting.value;
-            let own = ours.and_then(|ours| ours.get(key));
+            let our_value = ours.and_then(|ours| ours.get(key));
             if key == MASKED_TAGS {
-                let more = with_more_tags(own.map_or("", String::as_str), value);
-                changes
-                    .extend(more.filter(|_| self.has_authorizer).map(|it| (key.clone(), Some(it))));
+                if let Some(tags) = with_more_tags(our_value.map_or("", String::as_str), value)
+                    && self.has_authorizer
+                {
+                    changes.push((key.clone(), Some(tags)));
+                }
                 continue;
             }
+
+            // Retention settings are always set on the topic. Others are left unset if both
+            // clusters get the same value from a default.
             let default = self.defaults.get(key);
             let wanted = match (RETAINING.contains(&key.as_str()), extent) {
                 _ if is_taken_for_unset(setting) => None,
                 (true, Extent::All) => Some(value.clone()),
-                (true, _) => Some(widest(key, own.or(default).unwrap_or(value), value)),
+                (true, _) => Some(widest(key, our_value.or(default).unwrap_or(value), value)),
                 (false, Extent::KeepMore) => continue,
                 (false, _) => (setting.is_own() || default != Some(value)).then(|| value.clone()),
             };
-            if wanted.as_ref() != own && refusal(key, value).is_none() {
+            if wanted.as_ref() != our_value && refusal(key, value).is_none() {
                 changes.push((key.clone(), wanted));
             }
         }
+
         if self.copies_masks(theirs) && self.has_authorizer {
             changes.extend(mask_details(theirs, ours.unwrap_or(&ConfigMap::new())));
         }
-        // Under a mask this change needs the right to the tags, and its refusal would hold up all others.
-        if self.copies_masks(theirs) && ours.is_none_or(|it| masks::tags_in(it).next().is_none()) {
+        // Once the topic is masked, changing its strategies needs the right to its tags. A refusal
+        // would then hold up all other changes.
+        if self.copies_masks(theirs)
+            && ours.is_none_or(|ours| masks::tags_in(ours).next().is_none())
+        {
             changes.extend(self.strategies(theirs, ours));
         }
         changes
     }
 
-    /// The source's strategies for subjects, where the topic has none of its own. A mask finds its schemas by them.
+    /// The changes that copy the source's subject name strategies, where the topic has none of its
+    /// own. A mask finds its schemas by these strategies.
     pub(crate) fn strategies(&self, theirs: &Theirs, ours: Option<&ConfigMap>) -> Changes {
-        let is_open =
-            |key: &str| self.filter.matches(key) && ours.is_none_or(|it| !it.contains_key(key));
-        let set = theirs.iter().filter(|(key, it)| {
-            key.ends_with(".subject.name.strategy")
-                && it.is_own()
-                && is_open(key)
-                && refusal(key, &it.value).is_none()
-        });
-        set.map(|(key, it)| (key.clone(), Some(it.value.clone()))).collect()
+        theirs
+            .iter()
+            .filter(|(key, setting)| {
+                key.ends_with(".subject.name.strategy")
+                    && setting.is_own()
+                    && self.filter.matches(key)
+                    && ours.is_none_or(|ours| !ours.contains_key(*key))
+                    && refusal(key, &setting.value).is_none()
+            })
+            .map(|(key, setting)| (key.clone(), Some(setting.value.clone())))
+            .collect()
     }
 
     /// The settings of a new topic. Even those that the link does not sync start with values that retain all of the
     /// source's records.
     pub(crate) fn first(&self, theirs: &Theirs) -> Changes {
-        let mut first = self.changes(theirs, None, Extent::All);
+        let mut settings = self.changes(theirs, None, Extent::All);
         for key in RETAINING {
-            let told = theirs.get(key).filter(|it| refusal(key, &it.value).is_none());
+            let reported = theirs.get(key).filter(|setting| refusal(key, &setting.value).is_none());
             let Some(default) = self.defaults.get(key) else { continue };
-            let value = match told {
+            let value = match reported {
                 Some(_) if self.filter.matches(key) => continue,
-                Some(told) => widest(key, default, &told.value),
+                Some(reported) => widest(key, default, &reported.value),
                 None if key.starts_with("retention.") => "-1".to_owned(),
                 None => continue,
             };
-            first.extend((value != *default).then(|| (key.to_owned(), Some(value))));
+            if value != *default {
+                settings.push((key.to_owned(), Some(value)));
+            }
         }
-        // A compacted topic cannot be tiered.
+
+        // The settings that the link gives its topics win, except that a compacted topic cannot be
+        // tiered.
         let is_compacted =
-            theirs.get("cleanup.policy").is_some_and(|it| it.value.contains("compact"))
+            theirs.get("cleanup.policy").is_some_and(|setting| setting.value.contains("compact"))
                 && self.filter.matches("cleanup.policy");
         let given =
             self.given.iter().filter(|(key, _)| !is_compacted || key != "remote.storage.enable");
-        first.retain(|(key, _)| self.given.iter().all(|(own, _)| own != key));
-        first.extend(given.cloned());
-        first
+        settings.retain(|(key, _)| self.given.iter().all(|(given_key, _)| given_key != key));
+        settings.extend(given.cloned());
+        settings
     }
 }
 
-/// The changes with which a topic hides as much as its source. The secret of its pseudonyms is left to the operator.
+/// The changes to the details of a topic's masks, with which it hides at least as much as its
+/// source. The secret of its pseudonyms is left to the operator.
 fn mask_details(theirs: &Theirs, ours: &ConfigMap) -> Changes {
-    let there =
-        |key| theirs.get(key).map(|it| it.value.as_str()).filter(|it| !it.trim().is_empty());
-    let shown = masks::listed(ours, EXCEPT);
-    let lacks_key = masks::listed(ours, KEY_TAG).is_empty();
-    let fewer = there(EXCEPT).and_then(|theirs| {
-        let both = Vec::from_iter(
-            shown.iter().copied().filter(|it| list_items(theirs).any(|one| one == *it)),
-        );
-        match &shown[..] {
-            [] => Some(theirs.to_owned()),
-            ["none"] => None,
-            _ if both.is_empty() => Some("none".to_owned()),
-            _ => (both != shown).then(|| both.join(",")),
+    let at_source = |key| {
+        theirs
+            .get(key)
+            .map(|setting| setting.value.as_str())
+            .filter(|value| !value.trim().is_empty())
+    };
+    let mut changes = Changes::new();
+
+    if let Some(their_exceptions) = at_source(EXCEPT)
+        && let Some(exceptions) =
+            with_fewer_exceptions(&masks::listed(ours, EXCEPT), their_exceptions)
+    {
+        changes.push((EXCEPT.to_owned(), Some(exceptions)));
+    }
+
+    if let Some(their_tags) = at_source(PSEUDONYM_TAGS)
+        && let Some(tags) =
+            with_more_tags(&masks::listed(ours, PSEUDONYM_TAGS).join(","), their_tags)
+    {
+        changes.push((PSEUDONYM_TAGS.to_owned(), Some(tags)));
+    }
+
+    if let Some(key_tag) = at_source(KEY_TAG)
+        && masks::listed(ours, KEY_TAG).is_empty()
+    {
+        changes.push((KEY_TAG.to_owned(), Some(key_tag.to_owned())));
+        if let Some(key_type) = at_source(KEY_TYPE) {
+            changes.push((KEY_TYPE.to_owned(), Some(key_type.to_owned())));
         }
-    });
-    let key_tag = there(KEY_TAG).filter(|_| lacks_key);
-    let all = [
-        (EXCEPT, fewer),
-        (
-            PSEUDONYM_TAGS,
-            there(PSEUDONYM_TAGS)
-                .and_then(|it| with_more_tags(&masks::listed(ours, PSEUDONYM_TAGS).join(","), it)),
-        ),
-        (KEY_TAG, key_tag.map(str::to_owned)),
-        (KEY_TYPE, key_tag.and(there(KEY_TYPE)).map(str::to_owned)),
-    ];
-    all.into_iter()
-        .filter(|(_, value)| value.is_some())
-        .map(|(key, value)| (key.to_owned(), value))
-        .collect()
+    }
+    changes
+}
+
+/// The new value of a topic's exceptions from masking, if it must change: those that both clusters
+/// list, or the source's if there is no list here.
+fn with_fewer_exceptions(ours: &[&str], theirs: &str) -> Option<String> {
+    let shared: Vec<_> = ours
+        .iter()
+        .copied()
+        .filter(|exception| list_items(theirs).any(|listed| listed == *exception))
+        .collect();
+    match ours {
+        [] => Some(theirs.to_owned()),
+        ["none"] => None,
+        _ if shared.is_empty() => Some("none".to_owned()),
+        _ if shared == ours => None,
+        _ => Some(shared.join(",")),
+    }
 }
 
 /// The masked tags of both clusters, if the source has some that are missing here. A sync never uncovers a field.
 fn with_more_tags(ours: &str, theirs: &str) -> Option<String> {
-    let added = list_items(theirs).filter(|tag| list_items(ours).all(|it| it != *tag));
+    let added = list_items(theirs).filter(|tag| list_items(ours).all(|listed| listed != *tag));
     added.clone().next()?;
     Some(list_items(ours).chain(added).collect::<Vec<_>>().join(","))
 }

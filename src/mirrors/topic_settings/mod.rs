@@ -24,7 +24,7 @@ use vltava_protocol::wire::messages::describe_configs::{
 /// The most topics in one request.
 const BATCH: usize = 100;
 /// The timeout for reading the default topic settings from all brokers of the source.
-const DEFAULTS_MAX: Duration = Duration::from_secs(5);
+const DEFAULTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The source's settings of some topics.
 pub(super) struct Answer {
@@ -34,6 +34,7 @@ pub(super) struct Answer {
     pub(super) is_complete: bool,
 }
 
+/// The request for all settings of the topics `names` that a mirror copies or checks.
 fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRequest {
     let switches = REMOTE_SWITCHES.map(|(key, _)| key);
     let others = marked(TOPIC, Mark::Mirrored).filter(|key| !RETAINING.contains(key));
@@ -52,10 +53,10 @@ fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRe
 
 fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {
     ClientError::check(result.error_code, result.error_message)?;
-    let told = result.configs.into_iter().filter_map(|config| {
+    let settings = result.configs.into_iter().filter_map(|config| {
         Some((config.name, Setting { value: config.value?, origin: config.config_source }))
     });
-    let mut theirs = told.collect_map();
+    let mut theirs = settings.collect_map();
     machine::modernize(&mut theirs);
     Ok(theirs)
 }
@@ -64,23 +65,33 @@ fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {
 /// those that retain the most: any broker may lead its partitions.
 pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer, ClientError> {
     let mut topics = BTreeMap::new();
-    for some in names.chunks(BATCH) {
-        let results = source.ask(&request(some)).await?.results.into_iter();
+    for chunk in names.chunks(BATCH) {
+        let results = source.ask(&request(chunk)).await?.results.into_iter();
         // Ignores topics that were not requested: the source may return any name.
-        let results = results.filter(|result| some.contains(&result.resource_name));
+        let results = results.filter(|result| chunk.contains(&result.resource_name));
         topics.extend(results.map(|result| (result.resource_name.clone(), read(result))));
     }
-    let is_default = |theirs: &Theirs, key: &str| theirs.get(key).is_some_and(|it| !it.is_own());
-    let sample = |key: &str| {
-        let mut all = topics.iter();
-        let found = all.find(|(_, it)| it.as_ref().is_ok_and(|theirs| is_default(theirs, key)));
-        found.map(|(name, _)| name.clone())
-    };
-    let samples: BTreeSet<_> = RETAINING.into_iter().filter_map(sample).collect();
+
+    // For each retention setting, find a topic that uses the broker's default, to ask all brokers
+    // about.
+    let is_default =
+        |theirs: &Theirs, key: &str| theirs.get(key).is_some_and(|setting| !setting.is_own());
+    let samples: BTreeSet<_> = RETAINING
+        .into_iter()
+        .filter_map(|key| {
+            let (name, _) = topics
+                .iter()
+                .find(|(_, theirs)| theirs.as_ref().is_ok_and(|theirs| is_default(theirs, key)))?;
+            Some(name.clone())
+        })
+        .collect();
     let mut defaults = ConfigMap::new();
     let asking = Box::pin(widen_defaults(source, &samples, &mut defaults));
-    let is_complete = timeout(DEFAULTS_MAX, asking).await.unwrap_or(false);
-    for (key, setting) in topics.values_mut().flatten().flatten().filter(|(_, it)| !it.is_own()) {
+    let is_complete = timeout(DEFAULTS_TIMEOUT, asking).await.unwrap_or(false);
+
+    for (key, setting) in
+        topics.values_mut().flatten().flatten().filter(|(_, setting)| !setting.is_own())
+    {
         if let Some(default) = defaults.get(key) {
             setting.value = widest(key, &setting.value, default);
         }
@@ -88,28 +99,30 @@ pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer
     Ok(Answer { topics, is_complete })
 }
 
-/// Asks each source broker about `samples`, topics that use its defaults. Returns whether all brokers have answered.
+/// Asks each source broker about `samples`, topics that use its defaults, and collects in
+/// `defaults` the values that retain the most. Returns whether all brokers have answered.
 async fn widen_defaults(
     source: &mut Cluster,
     samples: &BTreeSet<String>,
     defaults: &mut ConfigMap,
 ) -> bool {
-    let ids: Vec<_> = source.nodes().map(|it| it.id).collect();
+    let ids: Vec<_> = source.nodes().map(|node| node.id).collect();
     let request = request(samples);
     let mut is_complete = true;
     if samples.is_empty() || ids.len() < 2 {
         return true;
     }
+
     for id in ids {
         let asked = async { source.node(id).await?.ask(&request).await };
-        let told = asked
+        let described = asked
             .await
             .and_then(|answer| answer.results.into_iter().map(read).collect::<Result<Vec<_>, _>>());
-        is_complete &= told.is_ok();
-        for (key, setting) in told.into_iter().flatten().flatten() {
+        is_complete &= described.is_ok();
+        for (key, setting) in described.into_iter().flatten().flatten() {
             if RETAINING.contains(&key.as_str()) && !setting.is_own() {
-                let known = defaults.get(&key).unwrap_or(&setting.value);
-                let value = widest(&key, known, &setting.value);
+                let widest_so_far = defaults.get(&key).unwrap_or(&setting.value);
+                let value = widest(&key, widest_so_far, &setting.value);
                 defaults.insert(key, value);
             }
         }
