@@ -32,7 +32,7 @@ use vltava_runtime::together::together;
 
 /// How long a connection attempt runs before another node is tried in parallel. Most logins finish sooner, so a wrong
 /// password is rarely sent twice.
-const LEAD: Duration = Duration::from_secs(1);
+const CONNECT_HEAD_START: Duration = Duration::from_secs(1);
 
 /// The kinds of coordinators, with their numbers in FindCoordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,10 +102,12 @@ impl Cluster {
     pub fn new(bootstrap: &str, settings: Settings, deadline: Duration) -> Self {
         let parts = list_items(bootstrap);
         // Keep an invalid bootstrap address as it is: the connection attempt reports it.
-        let plain = |part: &str| Address::parse(part).map_or(part.to_owned(), |it| it.to_string());
+        let bootstrap = parts.map(|part| {
+            Address::parse(part).map_or(part.to_owned(), |address| address.to_string())
+        });
         Self {
             only: None,
-            bootstrap: parts.map(plain).collect(),
+            bootstrap: bootstrap.collect(),
             settings,
             deadline,
             nodes: BTreeMap::new(),
@@ -159,7 +161,9 @@ impl Cluster {
     /// The open connection to `address`, if any. As in Kafka's clients, a connection is not reused after a request has
     /// timed out on it.
     fn connected(&self, address: &str) -> Option<&Arc<Connection>> {
-        self.connections.get(address).filter(|known| known.is_open() && !known.is_late())
+        self.connections
+            .get(address)
+            .filter(|connection| connection.is_open() && !connection.is_late())
     }
 
     /// Whether there is an open connection to a node of the latest metadata.
@@ -214,16 +218,22 @@ impl Cluster {
 
     /// The id of the node at `address`; negative for a bootstrap server that is not in any metadata yet.
     fn id_of(&self, address: &str) -> NodeId {
-        let known = self.nodes.values().find(|node| node.address() == address);
-        let bootstrap = || (1..).zip(&self.bootstrap).find(|(_, known)| *known == address);
-        known.map(|node| node.id).or_else(|| Some(-bootstrap()?.0)).unwrap_or(-1)
+        if let Some(node) = self.nodes.values().find(|node| node.address() == address) {
+            return node.id;
+        }
+        (1..)
+            .zip(&self.bootstrap)
+            .find(|(_, bootstrap)| *bootstrap == address)
+            .map_or(-1, |(number, _)| -number)
     }
 
-    /// A connection to any node. Retries until the deadline.
+    /// Returns a connection to any node: an open one if there is any, or else a new one to a known
+    /// node or a bootstrap server. Retries until the deadline.
     pub async fn any(&mut self) -> Result<Arc<Connection>, ClientError> {
         if let Some(address) = self.only.clone() {
             return self.connect(&address).await;
         }
+
         let mut pause = Pause::until(self.deadline);
         loop {
             let known = self.nodes.values().map(Node::address);
@@ -231,6 +241,7 @@ impl Cluster {
             if let Some(open) = addresses.iter().find_map(|address| self.connected(address)) {
                 return Ok(Arc::clone(open));
             }
+
             let mut seen = HashSet::new();
             addresses.retain(|address| seen.insert(address.clone()));
             match self.connect_first(addresses).await {
@@ -248,34 +259,37 @@ impl Cluster {
     }
 
     /// Connects to the first address that answers, or returns the last error. The next attempt starts when one fails,
-    /// or in parallel after [`LEAD`].
+    /// or in parallel after [`CONNECT_HEAD_START`].
     async fn connect_first(
         &mut self,
         addresses: Vec<String>,
     ) -> Result<Arc<Connection>, ClientError> {
         let mut waiting = addresses.iter();
         let mut running = Vec::new();
-        let mut last = ClientError::Timeout("no address of any node is known".to_owned());
+        let mut last_error = ClientError::Timeout("no address of any node is known".to_owned());
         loop {
             if let Some(address) = waiting.next() {
                 self.connections.remove(address);
                 running.push((address, Box::pin(Connection::open(address, self.settings.clone()))));
             }
             if running.is_empty() {
-                return Err(last);
+                return Err(last_error);
             }
-            let next_end = poll_fn(|cx| {
-                for (at, (_, attempt)) in running.iter_mut().enumerate() {
+
+            let next_result = poll_fn(|cx| {
+                for (index, (_, attempt)) in running.iter_mut().enumerate() {
                     if let Poll::Ready(opened) = attempt.as_mut().poll(cx) {
-                        return Poll::Ready((at, opened));
+                        return Poll::Ready((index, opened));
                     }
                 }
                 Poll::Pending
             });
-            let Ok((at, opened)) = timeout(LEAD, next_end).await else { continue };
-            let (address, _) = running.remove(at);
+            let Ok((index, opened)) = timeout(CONNECT_HEAD_START, next_result).await else {
+                continue;
+            };
+            let (address, _) = running.remove(index);
             match self.note_attempt(address, opened) {
-                Err(error) if !is_final(&error) => last = error,
+                Err(error) if !is_final(&error) => last_error = error,
                 outcome => return outcome,
             }
         }
@@ -302,22 +316,26 @@ impl Cluster {
     ) -> Vec<(NodeId, Result<R::Response, ClientError>)> {
         let asking = ids.iter().map(|id| {
             let address = self.nodes.get(id).map(Node::address).unwrap_or_default();
-            let known = self.connections.remove(&address);
-            let known = known.filter(|known| known.is_open() && !known.is_late());
+            let open = self
+                .connections
+                .remove(&address)
+                .filter(|connection| connection.is_open() && !connection.is_late());
             let settings = self.settings.clone();
             timeout(limit, async move {
-                let connection = match known {
-                    Some(known) => known,
+                let connection = match open {
+                    Some(open) => open,
                     None => Arc::new(Connection::open(&address, settings).await?),
                 };
                 Ok((connection.ask(request).await?, address, connection))
             })
         });
+
         let outcomes = together(asking).await;
         let mut answers = Vec::new();
         for (id, outcome) in ids.iter().zip(outcomes) {
-            let late = |_| Err(ClientError::Timeout(format!("no answer in {} s", limit.as_secs())));
-            let answer = outcome.unwrap_or_else(late).map(|(answer, address, connection)| {
+            let timed_out =
+                |_| Err(ClientError::Timeout(format!("no answer in {} s", limit.as_secs())));
+            let answer = outcome.unwrap_or_else(timed_out).map(|(answer, address, connection)| {
                 self.connections.insert(address, connection);
                 answer
             });
@@ -349,27 +367,29 @@ impl Cluster {
             let connection = self.any_or_active().await?;
             let version = connection.version_of::<R>()?;
             let outcome = connection.send(request, version).await;
-            let may_pass = match &outcome {
+            let should_retry = match &outcome {
                 Ok(answer) => {
                     self.is_of_controllers
                         && controllers::is_not_controller_response(&answer.to_json(version))
                 }
                 Err(error) => matches!(error, ClientError::Disconnected(_)),
             };
-            if !may_pass || !pause.again().await {
+            if !should_retry || !pause.again().await {
                 return outcome;
             }
             self.active_controller = None;
         }
     }
 
+    /// A connection to any broker or, if the nodes are controllers, to the active controller.
     async fn any_or_active(&mut self) -> Result<Arc<Connection>, ClientError> {
         if !self.is_of_controllers {
             return self.any().await;
         }
-        let known = self.active_controller.take();
-        let active = match known.filter(|known| known.is_open() && !known.is_late()) {
-            Some(known) => known,
+        let cached = self.active_controller.take();
+        let active = match cached.filter(|connection| connection.is_open() && !connection.is_late())
+        {
+            Some(connection) => connection,
             None => controllers::find_active(self).await?,
         };
         self.active_controller = Some(Arc::clone(&active));
@@ -383,11 +403,10 @@ impl Cluster {
         allow_auto_topic_creation: bool,
     ) -> Result<MetadataResponse, ClientError> {
         let topics = topics.map(|topics| {
-            let named = |name: &String| MetadataRequestTopic {
-                name: Some(name.clone()),
-                ..Default::default()
-            };
-            topics.iter().map(named).collect()
+            topics
+                .iter()
+                .map(|name| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() })
+                .collect()
         });
         let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
         self.ask_metadata(&request).await
@@ -405,12 +424,13 @@ impl Cluster {
             self.leader_epochs.clear();
             self.topic_ids.clear();
         }
+
         self.remember(&answer);
         Ok(answer)
     }
 
-    /// The cluster and its brokers, with the `fenced` ones if wanted, or its `controllers`, which only controllers
-    /// know. Remembers the nodes.
+    /// Sends DescribeCluster, and remembers the nodes. It lists the brokers, including the `fenced`
+    /// ones if wanted, or the `controllers`, which only controllers can answer.
     pub async fn describe(
         &mut self,
         controllers: bool,
@@ -443,6 +463,7 @@ impl Cluster {
         self.nodes = nodes.map(|node| (node.id, node)).collect_map();
     }
 
+    /// Stores the brokers, the topic ids and the partition leaders of a Metadata response.
     fn remember(&mut self, answer: &MetadataResponse) {
         let nodes = answer.brokers.iter().map(|broker| Node {
             id: broker.node_id,
@@ -450,35 +471,36 @@ impl Cluster {
             port: broker.port,
         });
         self.nodes = nodes.map(|node| (node.id, node)).collect_map();
+
         for topic in &answer.topics {
             let Some(name) = &topic.name else { continue };
             let known_id = self.topic_id(name);
             let is_same_topic = known_id == Some(topic.topic_id);
             if topic.error_code == 0 && known_id.is_some() && !is_same_topic {
                 // The leader epochs of a re-created topic start over.
-                self.leader_epochs.retain(|place, _| place.topic != *name);
+                self.leader_epochs.retain(|key, _| key.topic != *name);
             }
             if topic.error_code == 0 {
                 self.topic_ids.insert(name.clone(), topic.topic_id);
             }
+
             for partition in &topic.partitions {
-                let place = TopicPartition::new(name.clone(), partition.partition_index);
-                if is_same_topic && (0..self.leader_epoch(&place)).contains(&partition.leader_epoch)
-                {
+                let key = TopicPartition::new(name.clone(), partition.partition_index);
+                if is_same_topic && (0..self.leader_epoch(&key)).contains(&partition.leader_epoch) {
                     // Ignore an older epoch's leader, named by a broker with stale metadata: it may lack records that
                     // were already read.
-                    self.leaders.entry(place).or_insert(-1);
+                    self.leaders.entry(key).or_insert(-1);
                     continue;
                 }
-                self.leader_epochs.insert(place.clone(), partition.leader_epoch);
-                self.leaders.insert(place, partition.leader_id);
+                self.leader_epochs.insert(key.clone(), partition.leader_epoch);
+                self.leaders.insert(key, partition.leader_id);
             }
         }
     }
 
     /// Whether the latest metadata has the partition, with or without a leader.
-    pub fn has(&self, place: &TopicPartition) -> bool {
-        self.leaders.contains_key(place)
+    pub fn has(&self, partition: &TopicPartition) -> bool {
+        self.leaders.contains_key(partition)
     }
 
     /// The leader of a partition in the latest metadata, if it has one.
@@ -488,13 +510,13 @@ impl Cluster {
     }
 
     /// The leader epoch of a partition in the latest metadata; −1 if it is not known.
-    pub fn leader_epoch(&self, place: &TopicPartition) -> LeaderEpoch {
-        self.leader_epochs.get(place).copied().unwrap_or(-1)
+    pub fn leader_epoch(&self, partition: &TopicPartition) -> LeaderEpoch {
+        self.leader_epochs.get(partition).copied().unwrap_or(-1)
     }
 
     /// Forgets a partition's stale leader until the next metadata.
-    pub fn forget_leader(&mut self, place: &TopicPartition) {
-        self.leaders.remove(place);
+    pub fn forget_leader(&mut self, partition: &TopicPartition) {
+        self.leaders.remove(partition);
     }
 
     /// The id of a topic in the latest metadata.
@@ -535,6 +557,7 @@ impl Cluster {
         }
     }
 
+    /// Asks any broker once for the coordinator of `key`, and remembers that node.
     async fn find_coordinator(
         &mut self,
         kind: CoordinatorKind,
@@ -548,17 +571,20 @@ impl Cluster {
         } else {
             request.key = key.to_owned();
         }
+
         let answer = connection.send(&request, version).await?;
+        // From version 4 on, the response has a list of coordinators.
         let node = match answer.coordinators.into_iter().next() {
-            Some(found) => {
-                ClientError::check(found.error_code, found.error_message)?;
-                Node { id: found.node_id, host: found.host, port: found.port }
+            Some(coordinator) => {
+                ClientError::check(coordinator.error_code, coordinator.error_message)?;
+                Node { id: coordinator.node_id, host: coordinator.host, port: coordinator.port }
             }
             None => {
                 ClientError::check(answer.error_code, answer.error_message)?;
                 Node { id: answer.node_id, host: answer.host, port: answer.port }
             }
         };
+
         self.nodes.insert(node.id, node.clone());
         Ok(node)
     }

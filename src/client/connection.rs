@@ -36,7 +36,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
 /// The response sizes for which the buffer is reused; otherwise the kernel would zero new pages for each response.
 const LARGE_BYTES: Range<usize> = 128 << 10..16 << 20;
 /// How long a large buffer is kept for the next response.
-const LARGE_KEPT: Duration = Duration::from_secs(1);
+const LARGE_BUFFER_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
@@ -84,15 +84,16 @@ impl Default for Settings {
 
 /// A node's address, with the traffic counters to update, if any.
 #[derive(Clone)]
-struct Counted {
+struct TrafficCounter {
     address: String,
     traffic: Option<Arc<Traffic>>,
 }
 
-impl Counted {
-    fn tell(&self, count: impl FnOnce(&Traffic, &str)) {
+impl TrafficCounter {
+    /// Calls `update` with the counters and the node's address, if traffic is counted.
+    fn count(&self, update: impl FnOnce(&Traffic, &str)) {
         if let Some(traffic) = &self.traffic {
-            count(traffic, &self.address);
+            update(traffic, &self.address);
         }
     }
 }
@@ -128,7 +129,7 @@ pub struct Connection {
     /// The writing and the reading task.
     tasks: [JoinHandle<()>; 2],
     socket: Handle,
-    counted: Counted,
+    counter: TrafficCounter,
     /// The time from which another connection should be used, because the SASL session is about to expire.
     used_up_at: Option<Instant>,
 }
@@ -143,7 +144,7 @@ impl Drop for Connection {
         for task in &self.tasks {
             task.abort();
         }
-        end(&self.waiting, &self.counted);
+        end(&self.waiting, &self.counter);
     }
 }
 
@@ -154,28 +155,33 @@ impl Connection {
         Box::pin(Self::connect(address, settings))
     }
 
+    /// Opens the socket, sets up TLS and the login, starts the reading and the writing task, and
+    /// asks for the node's API versions.
     async fn connect(address: &str, settings: Settings) -> Result<Self, ClientError> {
         let wait = Duration::from_millis(settings.connect_timeout_ms);
-        let silent = || io::Error::new(io::ErrorKind::TimedOut, format!("{address}: no answer"));
+        let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("{address}: no answer"));
         let (stream, attempt) =
             timeout(wait, settings.route.transport.connect(address, settings.buffers))
                 .await
-                .map_err(|_| silent())?
+                .map_err(|_| timed_out())?
                 .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
         let protected = settings.route.security.protect(stream, address, &settings.client_id);
-        let (stream, used_up_at) = timeout(wait, protected).await.map_err(|_| silent())??;
+        let (stream, used_up_at) = timeout(wait, protected).await.map_err(|_| timed_out())??;
+
         let socket = stream.handle();
         let (read, write) = stream.into_split();
-        let counted = Counted { address: address.to_owned(), traffic: settings.traffic.clone() };
-        counted.tell(Traffic::opened);
+        let counter =
+            TrafficCounter { address: address.to_owned(), traffic: settings.traffic.clone() };
+        counter.count(Traffic::opened);
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         // The extra capacity is for requests that are sent without a permit.
         let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
         let tasks: [Boxed<'static, ()>; 2] = [
-            Box::pin(write_frames(write, frames, Arc::clone(&waiting), counted.clone())),
-            Box::pin(read_frames(read, Arc::clone(&waiting), counted.clone())),
+            Box::pin(write_frames(write, frames, Arc::clone(&waiting), counter.clone())),
+            Box::pin(read_frames(read, Arc::clone(&waiting), counter.clone())),
         ];
         let tasks = tasks.map(if settings.is_local { spawn_local } else { tokio::spawn });
+
         let permits = Arc::new(Semaphore::new(settings.in_flight_max.max(1)));
         let mut connection = Self {
             settings,
@@ -188,9 +194,10 @@ impl Connection {
             versions: HashMap::new(),
             tasks,
             socket,
-            counted,
+            counter,
             used_up_at,
         };
+
         connection.versions = connection.ask_versions().await?;
         if let Some(envelope) = &connection.settings.acts_for {
             ClientError::check(connection.send(&**envelope, 0).await?.error_code, None)?;
@@ -199,6 +206,8 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Asks for the first and the last version of each API. A node that does not know this client's
+    /// ApiVersions is asked again in version 0.
     async fn ask_versions(&self) -> Result<HashMap<i16, (i16, i16)>, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: self.settings.client_software_name.to_owned(),
@@ -218,7 +227,8 @@ impl Connection {
     /// Whether more requests may be sent: the connection is not known to be closed, and its SASL session does not
     /// expire soon.
     pub fn is_open(&self) -> bool {
-        self.waiting.lock().is_some() && self.used_up_at.is_none_or(|at| Instant::now() < at)
+        self.waiting.lock().is_some()
+            && self.used_up_at.is_none_or(|used_up_at| Instant::now() < used_up_at)
     }
 
     /// Marks the connection as timed out, so that closing it discards the bytes that the node has not received.
@@ -310,6 +320,8 @@ impl Connection {
         })
     }
 
+    /// Registers the caller as waiting for `correlation_id`, and queues the frame for the writing
+    /// task. The `permit` is held until the response arrives or is abandoned.
     fn enqueue(
         &self,
         correlation_id: i32,
@@ -321,12 +333,14 @@ impl Connection {
             Some(waiting) => waiting.insert(correlation_id, reply),
             None => return Err(closed().into()),
         };
+
         if self.outgoing.try_send(Outgoing { frame, written: None }).is_err() {
             if let Some(waiting) = self.waiting.lock().as_mut() {
                 waiting.remove(&correlation_id);
             }
             return Err(closed().into());
         }
+
         Ok(AwaitedFrame {
             bytes,
             correlation_id,
@@ -417,44 +431,50 @@ fn decode<R: Request>(answer: Bytes, version: i16) -> Result<R::Response, Client
     }
 }
 
+/// The writing task: sends the queued frames in order, and ends the connection on an error.
 async fn write_frames(
     mut write: WriteHalf,
     mut frames: mpsc::Receiver<Outgoing>,
     waiting: Waiting,
-    counted: Counted,
+    counter: TrafficCounter,
 ) {
     while let Some(Outgoing { frame, written }) = frames.recv().await {
         if write.write_all(&frame).await.is_err() || write.flush().await.is_err() {
             break;
         }
-        counted.tell(|traffic, address| traffic.request(address, frame.len()));
+        counter.count(|traffic, address| traffic.request(address, frame.len()));
         if let Some(written) = written {
             let _ = written.send(());
         }
     }
     let _ = write.shutdown().await;
-    end(&waiting, &counted);
+    end(&waiting, &counter);
 }
 
 /// Ends the connection. Callers that wait for a response see their response channel close.
-fn end(waiting: &Waiting, counted: &Counted) {
+fn end(waiting: &Waiting, counter: &TrafficCounter) {
     if waiting.lock().take().is_some() {
-        counted.tell(Traffic::closed);
+        counter.count(Traffic::closed);
     }
 }
 
-async fn read_frames(read: ReadHalf, waiting: Waiting, counted: Counted) {
+/// The reading task: passes each response to the caller that waits for its correlation id, and ends
+/// the connection on an error.
+async fn read_frames(read: ReadHalf, waiting: Waiting, counter: TrafficCounter) {
     // With a `BufReader`, a small response takes one system call.
     let mut read = BufReader::new(read);
+    // The last large response. Its buffer can be reused once the caller has dropped it.
     let mut large = None::<Bytes>;
     loop {
-        if large.is_some() && timeout(LARGE_KEPT, read.fill_buf()).await.is_err() {
+        if large.is_some() && timeout(LARGE_BUFFER_LIFETIME, read.fill_buf()).await.is_err() {
             large = None;
         }
+
         let spare = large.take().and_then(|large| large.try_into_mut().ok());
         let Ok(frame) = read_frame(&mut read, spare).await else { break };
         large = LARGE_BYTES.contains(&frame.len()).then(|| frame.clone());
-        counted.tell(|traffic, address| traffic.response(address, frame.len() + LENGTH_BYTES));
+        counter.count(|traffic, address| traffic.response(address, frame.len() + LENGTH_BYTES));
+
         let Some(correlation_id) = frame.first_chunk::<4>().map(|id| i32::from_be_bytes(*id))
         else {
             break;
@@ -464,7 +484,7 @@ async fn read_frames(read: ReadHalf, waiting: Waiting, counted: Counted) {
             let _ = reply.send(frame);
         }
     }
-    end(&waiting, &counted);
+    end(&waiting, &counter);
 }
 
 /// Reads one response. A large one goes into `spare`, if that has room.
@@ -478,12 +498,14 @@ pub(super) async fn read_frame(
         .ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidData, "the response has an invalid length")
         })?;
+
     let mut frame = match spare {
         Some(spare) if LARGE_BYTES.contains(&size) && spare.capacity() >= size => spare,
         // Untouched pages cost no memory. The extra capacity lets the next response fit too.
         _ if LARGE_BYTES.contains(&size) => BytesMut::with_capacity(size + size / 2),
         _ => BytesMut::with_capacity(size.min(LARGE_BYTES.end)),
     };
+
     frame.clear();
     while frame.len() < size {
         let left = (size - frame.len()) as u64;

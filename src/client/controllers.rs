@@ -13,13 +13,15 @@ use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
 /// The endpoint type of controllers in DescribeCluster.
 pub(super) const ENDPOINT_TYPE: i8 = 2;
 
-/// A connection to the active controller, as any controller names it. If there is none, or it cannot be reached from
-/// here, the connection is to the controller that was asked: that one still answers about itself.
+/// Finds the active controller by asking any controller, and connects to it. If there is none, or
+/// it cannot be reached from here, this returns the connection to the controller that was asked,
+/// which can still answer about itself.
 pub(super) async fn find_active(cluster: &mut Cluster) -> Result<Arc<Connection>, ClientError> {
     let asked = cluster.any().await?;
     let request = DescribeClusterRequest { endpoint_type: ENDPOINT_TYPE, ..Default::default() };
     let Ok(answer) = asked.ask(&request).await else { return cluster.any().await };
     cluster.remember_nodes(&answer);
+
     let active = answer.brokers.iter().find(|node| node.broker_id == answer.controller_id);
     let Some(active) = active else { return Ok(asked) };
     Ok(cluster.connect(&host_port(&active.host, active.port)).await.unwrap_or(asked))

@@ -14,20 +14,23 @@ use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 /// The time that each broker has to accept a connection and a login, and to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// The events that this user may see. It fails if no broker has a history.
+/// Reads the events that match `question` and that this user may see. It asks one broker, and the
+/// others only if that one's history may be incomplete. Fails if no broker has a history.
 pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, ClientError> {
     let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     request.unknown_tags.push(tag::EVENTS, encode(question).as_bytes());
+
     let mut brokers = cluster.node_ids().await?;
     brokers.sort_by_key(|id| !cluster.is_connected(*id));
     let why = "no broker keeps a history: that needs Vltava 0.4.0 or later";
     let mut failure = ClientError::Protocol(why.to_owned());
     let mut answers = Vec::<Answer>::new();
+
     // A broker that is cut off from the controller lacks the latest events, and one with a damaged file earlier ones.
     let (first, others) = brokers.split_at(brokers.len().min(1));
-    for some in [first, others] {
-        for (_, response) in cluster.ask_each(some, &request, ANSWER_MAX).await {
-            match response.map(|it| it.unknown_tags.get(tag::EVENTS).map(decode)) {
+    for ids in [first, others] {
+        for (_, response) in cluster.ask_each(ids, &request, ANSWER_MAX).await {
+            match response.map(|response| response.unknown_tags.get(tag::EVENTS).map(decode)) {
                 Ok(Some(Ok(answer))) => answers.push(answer),
                 Ok(Some(Err(why))) => {
                     failure = ClientError::Protocol(format!("the history is unreadable: {why}"))
@@ -36,11 +39,13 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
                 Err(error) => failure = error,
             }
         }
-        let has_gap = |answer: &Answer| answer.events.iter().any(|it| it.kind == Kind::Gap);
+        let has_gap = |answer: &Answer| answer.events.iter().any(|event| event.kind == Kind::Gap);
         if answers.iter().any(|answer| answer.is_current && !has_gap(answer)) {
             break;
         }
     }
+
+    // Take a current answer if there is one, and add the events that only the others have.
     answers.sort_by_key(|answer| answer.is_current);
     let mut best = answers.pop().ok_or(failure)?;
     best.events.extend(answers.into_iter().flat_map(|answer| answer.events));
@@ -69,9 +74,9 @@ fn event_json(event: &Event) -> Value {
         "node": event.node,
         "kind": event.kind,
         "text": event.to_string(),
-        "user": Some(&event.user).filter(|it| !it.is_empty()),
+        "user": Some(&event.user).filter(|name| !name.is_empty()),
         "brokers": event.brokers,
-        "group": Some(&event.group).filter(|it| !it.is_empty()),
+        "group": Some(&event.group).filter(|name| !name.is_empty()),
         "members": event.members,
         "topics": event.topics,
         "more": event.more,

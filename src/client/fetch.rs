@@ -29,12 +29,12 @@ impl<'a> Target<'a> {
 /// broker fills its response.
 pub fn request<'a>(wanted: impl IntoIterator<Item = Wanted<'a>>) -> FetchRequest {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for (at, partition) in wanted {
-        match topics.last_mut().filter(|last| last.topic == at.topic) {
+    for (target, partition) in wanted {
+        match topics.last_mut().filter(|last| last.topic == target.topic) {
             Some(last) => last.partitions.push(partition),
             None => topics.push(FetchTopic {
-                topic: at.topic.to_owned(),
-                topic_id: at.topic_id,
+                topic: target.topic.to_owned(),
+                topic_id: target.topic_id,
                 partitions: vec![partition],
                 ..Default::default()
             }),
@@ -65,19 +65,22 @@ pub fn named_partitions<'a>(
     asked: impl Iterator<Item = &'a TopicPartition> + Clone,
     response: FetchResponse,
 ) -> Vec<(TopicPartition, PartitionData)> {
-    let mut found = Vec::new();
+    let mut partitions = Vec::new();
     for topic in response.responses {
-        let is_it = |place: &&TopicPartition| {
-            place.topic == topic.topic
+        let requested = asked.clone().find(|requested| {
+            requested.topic == topic.topic
                 || (topic.topic.is_empty()
-                    && cluster.topic_id(&place.topic) == Some(topic.topic_id))
-        };
-        let Some(place) = asked.clone().find(is_it) else { continue };
-        let named =
-            |data: PartitionData| (TopicPartition::new(&place.topic, data.partition_index), data);
-        found.extend(topic.partitions.into_iter().map(named));
+                    && cluster.topic_id(&requested.topic) == Some(topic.topic_id))
+        });
+        let Some(requested) = requested else { continue };
+        partitions.extend(
+            topic
+                .partitions
+                .into_iter()
+                .map(|data| (TopicPartition::new(&requested.topic, data.partition_index), data)),
+        );
     }
-    found
+    partitions
 }
 
 #[cfg(test)]

@@ -28,38 +28,49 @@ pub enum Read {
     OutOfRange(Offset),
 }
 
-/// Reads partitions from their offsets on: up to `partition_bytes` of each, and `max_bytes` of all. The leader waits
-/// up to `max_wait_ms` for records.
+/// Reads partitions from their offsets on: up to `partition_bytes` of each, and `max_bytes` of all.
+/// The leader waits up to `max_wait_ms` for records. For an offset that is out of range, the
+/// partition's log start offset is looked up.
 pub async fn read(
     leader: &impl Broker,
     wanted: &[(Target<'_>, Offset)],
     (partition_bytes, max_bytes): (i32, i32),
     max_wait_ms: i32,
 ) -> Results<Read> {
-    let each = wanted.iter().map(|(at, offset)| at.read_from(*offset, partition_bytes));
-    let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, ..fetch::request(each) };
+    let partitions =
+        wanted.iter().map(|(target, offset)| target.read_from(*offset, partition_bytes));
+    let request =
+        FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, ..fetch::request(partitions) };
     let partitions = match fetch::send(leader, &request).await {
         Ok(partitions) => partitions,
         Err(error) => {
-            return wanted.iter().map(|(at, _)| (at.partition, Err(error.clone()))).collect();
+            return wanted
+                .iter()
+                .map(|(target, _)| (target.partition, Err(error.clone())))
+                .collect();
         }
     };
+
     let mut results = Vec::new();
-    let mut lost = Vec::new();
+    let mut out_of_range = Vec::new();
     for data in partitions {
-        let Some((at, _)) = wanted.iter().find(|(at, _)| at.partition == data.partition_index)
+        let Some((target, _)) =
+            wanted.iter().find(|(target, _)| target.partition == data.partition_index)
         else {
             continue;
         };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            lost.push(*at);
+            out_of_range.push(*target);
         } else {
             let batches = Read::Batches(data.records.unwrap_or_default());
-            results
-                .push((at.partition, ClientError::check(data.error_code, None).map(|()| batches)));
+            results.push((
+                target.partition,
+                ClientError::check(data.error_code, None).map(|()| batches),
+            ));
         }
     }
-    let starts = offsets(leader, &lost, EARLIEST).await;
+
+    let starts = offsets(leader, &out_of_range, EARLIEST).await;
     results.extend(starts.into_iter().map(|(number, start)| (number, start.map(Read::OutOfRange))));
     results
 }
@@ -70,26 +81,27 @@ pub async fn offsets(leader: &impl Broker, wanted: &[Target<'_>], time: Millis) 
     if wanted.is_empty() {
         return Vec::new();
     }
-    let request = offsets::request(wanted.iter().map(|at| (*at, time)));
-    let known = |offset: Offset| match offset {
+    let request = offsets::request(wanted.iter().map(|target| (*target, time)));
+    let valid = |offset: Offset| match offset {
         0.. => Ok(offset),
         _ => Err(ClientError::Api(ErrorCode::OffsetNotAvailable.into())),
     };
     match leader.ask_up_to(&request, i16::MAX).await {
         Ok(response) => offsets::listed(response)
-            .map(|(at, found)| (at.partition, found.and_then(known)))
+            .map(|(partition, offset)| (partition.partition, offset.and_then(valid)))
             .collect(),
-        Err(error) => wanted.iter().map(|at| (at.partition, Err(error.clone()))).collect(),
+        Err(error) => wanted.iter().map(|target| (target.partition, Err(error.clone()))).collect(),
     }
 }
 
-/// Calls `see` with each record from the offset `next` on, until it breaks. Advances `next` past each batch that was
-/// read to its end. A batch that decompresses to more than `unpacked_max` bytes is an error.
+/// Calls `visit` with each record from the offset `next` on, except for control records, until it
+/// breaks. Returns the value of the break. Advances `next` past each batch that was read to its
+/// end. A batch that decompresses to more than `unpacked_max` bytes is an error.
 pub fn each_record<B>(
     batches: &[u8],
     next: &mut Offset,
     unpacked_max: usize,
-    mut see: impl FnMut(&Record<'_>) -> ControlFlow<B>,
+    mut visit: impl FnMut(&Record<'_>) -> ControlFlow<B>,
 ) -> Result<Option<B>, RecordsError> {
     for batch in split(batches) {
         let batch = batch?;
@@ -98,7 +110,7 @@ pub fn each_record<B>(
         while let Some(record) = records.next_record()? {
             if record.offset >= *next
                 && !batch.header().is_control()
-                && let ControlFlow::Break(why) = see(&record)
+                && let ControlFlow::Break(why) = visit(&record)
             {
                 return Ok(Some(why));
             }

@@ -57,7 +57,8 @@ pub struct Report {
     pub has_leader: bool,
     /// Whether the node is on its way to become a voter.
     pub is_joining: bool,
-    /// Whether its cluster has no topics, while a node with other metadata takes it for its controller.
+    /// Whether its cluster has no topics, while a node with other metadata treats it as its
+    /// controller.
     pub is_disputed: bool,
     /// The voters that a controller knows, in the format of `--initial-controllers`.
     pub voters: String,
@@ -71,7 +72,9 @@ impl Report {
             Stage::Empty(Empty { node_id, directory_id, founder }) => {
                 format!("empty\nnode={node_id}\ndirectory={directory_id}\nfounder={founder}")
             }
-            _ => STAGES.iter().filter(|(_, one)| one == stage).map(|(name, _)| *name).collect(),
+            _ => {
+                STAGES.iter().filter(|(_, listed)| listed == stage).map(|(name, _)| *name).collect()
+            }
         };
         let text = format!(
             "stage={stage}\nleader={has_leader}\njoining={is_joining}\ndisputed={is_disputed}\nvoters={voters}"
@@ -112,23 +115,32 @@ pub struct Answer {
     pub report: Report,
 }
 
-/// Asks the node whose listener of this `kind` is at `address`.
+/// Asks a node about its membership. `address` is that of one of its listeners, of the given
+/// `kind`.
 pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answer, ClientError> {
     let endpoint_type = if kind == ListenerKind::Controller { 2 } else { 1 };
     let mut request = DescribeClusterRequest { endpoint_type, ..Default::default() };
     request.unknown_tags.push(tag::MEMBERSHIP, &[]);
     let response = pool.ask(address, &request).await?;
     ClientError::check(response.error_code, response.error_message)?;
+
     let report = match response.unknown_tags.get(tag::MEMBERSHIP) {
         Some(bytes) => Report::decode(bytes),
         None => Some(Report { has_leader: response.controller_id >= 0, ..Report::default() }),
     };
-    // The id may be written to `meta.properties`.
+
+    // The cluster id may be written to `meta.properties`, so it must be safe for that format.
     let id = response.cluster_id;
     let is_plain = id.len() <= 255 && !id.contains(|c: char| c.is_control() || c == '\\');
-    let report = report.filter(|_| is_plain).ok_or_else(|| {
-        ClientError::Protocol(format!("{address} describes its membership in an unknown way"))
-    })?;
+    let report = match report {
+        Some(report) if is_plain => report,
+        _ => {
+            return Err(ClientError::Protocol(format!(
+                "{address} describes its membership in an unknown way"
+            )));
+        }
+    };
+
     let addresses = response.brokers.iter().map(|node| host_port(&node.host, node.port));
     Ok(Answer { cluster_id: id, addresses: addresses.collect(), report })
 }

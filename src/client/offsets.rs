@@ -36,10 +36,10 @@ pub struct Committed {
 /// Asks, as a consumer, for the offset of each partition at a time.
 pub fn request<'a>(times: impl IntoIterator<Item = (Target<'a>, Millis)>) -> ListOffsetsRequest {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for (at, timestamp) in times {
-        topics.entry(at.topic).or_default().push(ListOffsetsPartition {
-            partition_index: at.partition,
-            current_leader_epoch: at.leader_epoch,
+    for (target, timestamp) in times {
+        topics.entry(target.topic).or_default().push(ListOffsetsPartition {
+            partition_index: target.partition,
+            current_leader_epoch: target.leader_epoch,
             timestamp,
             ..Default::default()
         });
@@ -57,9 +57,9 @@ pub fn listed(
     response: ListOffsetsResponse,
 ) -> impl Iterator<Item = (TopicPartition, Result<Offset, ClientError>)> {
     response.topics.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |found| {
-            let offset = ClientError::check(found.error_code, None).map(|()| found.offset);
-            (TopicPartition::new(&topic.name, found.partition_index), offset)
+        topic.partitions.into_iter().map(move |partition| {
+            let offset = ClientError::check(partition.error_code, None).map(|()| partition.offset);
+            (TopicPartition::new(&topic.name, partition.partition_index), offset)
         })
     })
 }
@@ -71,30 +71,34 @@ pub async fn list_offsets(
     times: &BTreeMap<TopicPartition, Millis>,
     isolation_level: i8,
 ) -> Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError> {
-    let mut found = BTreeMap::new();
+    let mut offsets = BTreeMap::new();
     let mut leaders: BTreeMap<NodeId, Vec<(Target<'_>, Millis)>> = BTreeMap::new();
-    for (place, &time) in times {
-        match cluster.leader(&place.topic, place.partition) {
-            Some(leader) => leaders.entry(leader).or_default().push((place.into(), time)),
-            None => drop(found.insert(place.clone(), Err(no_leader()))),
+    for (partition, &time) in times {
+        match cluster.leader(&partition.topic, partition.partition) {
+            Some(leader) => leaders.entry(leader).or_default().push((partition.into(), time)),
+            None => {
+                offsets.insert(partition.clone(), Err(no_leader()));
+            }
         }
     }
+
     for (leader, times) in leaders {
         let request = ListOffsetsRequest { isolation_level, timeout_ms: 30_000, ..request(times) };
-        found.extend(listed(cluster.node(leader).await?.ask(&request).await?));
+        offsets.extend(listed(cluster.node(leader).await?.ask(&request).await?));
     }
-    Ok(found)
+    Ok(offsets)
 }
 
 /// As [`list_offsets`], for one partition.
 pub async fn list_offset(
     cluster: &mut Cluster,
-    place: &TopicPartition,
+    partition: &TopicPartition,
     time: Millis,
     isolation_level: i8,
 ) -> Result<Offset, ClientError> {
-    let mut found = list_offsets(cluster, &[(place.clone(), time)].into(), isolation_level).await?;
-    found.remove(place).ok_or_else(no_leader)?
+    let mut offsets =
+        list_offsets(cluster, &[(partition.clone(), time)].into(), isolation_level).await?;
+    offsets.remove(partition).ok_or_else(no_leader)?
 }
 
 /// The committed offsets of a group, of these partitions or of all. Partitions without one are left out.
@@ -116,6 +120,8 @@ pub(crate) async fn stable_committed(
     fetch_committed(cluster, group, Some(partitions), true).await
 }
 
+/// Makes one attempt to fetch a group's committed offsets, of `partitions` or of all. With
+/// `stable`, it fails while a transaction is about to change one, if the broker supports that.
 async fn fetch_committed(
     cluster: &mut Cluster,
     group: &str,
@@ -128,25 +134,27 @@ async fn fetch_committed(
     request.require_stable = stable && version >= 7;
     let answer = connection.send(&request, version).await?;
     ClientError::check(answer.error_code, None)?;
-    let mut found = BTreeMap::new();
+
+    let mut offsets = BTreeMap::new();
+    // Depending on the version, the offsets are in `topics` or in `groups`.
     for topic in answer.topics {
-        for p in topic.partitions {
-            ClientError::check(p.error_code, None)?;
-            let metadata = p.metadata.unwrap_or_default();
-            let offset = p.committed_offset;
-            let leader_epoch = p.committed_leader_epoch;
-            let place = TopicPartition::new(&topic.name, p.partition_index);
-            found.insert(place, Committed { offset, metadata, leader_epoch });
+        for partition in topic.partitions {
+            ClientError::check(partition.error_code, None)?;
+            let metadata = partition.metadata.unwrap_or_default();
+            let offset = partition.committed_offset;
+            let leader_epoch = partition.committed_leader_epoch;
+            let key = TopicPartition::new(&topic.name, partition.partition_index);
+            offsets.insert(key, Committed { offset, metadata, leader_epoch });
         }
     }
     for group in answer.groups {
         ClientError::check(group.error_code, None)?;
-        for (place, committed) in in_group(&group) {
-            found.insert(place, committed?);
+        for (key, committed) in in_group(&group) {
+            offsets.insert(key, committed?);
         }
     }
-    found.retain(|_, committed| committed.offset >= 0);
-    Ok(found)
+    offsets.retain(|_, committed| committed.offset >= 0);
+    Ok(offsets)
 }
 
 /// The offset or the error of each partition in the response for a group. The offset is −1 if none was committed.
@@ -154,13 +162,13 @@ pub fn in_group(
     group: &OffsetFetchResponseGroup,
 ) -> impl Iterator<Item = (TopicPartition, Result<Committed, ClientError>)> {
     group.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|p| {
-            let metadata = p.metadata.clone().unwrap_or_default();
-            let offset = p.committed_offset;
-            let leader_epoch = p.committed_leader_epoch;
+        topic.partitions.iter().map(|partition| {
+            let metadata = partition.metadata.clone().unwrap_or_default();
+            let offset = partition.committed_offset;
+            let leader_epoch = partition.committed_leader_epoch;
             let committed = Committed { offset, metadata, leader_epoch };
-            let place = TopicPartition::new(&topic.name, p.partition_index);
-            (place, ClientError::check(p.error_code, None).map(|()| committed))
+            let key = TopicPartition::new(&topic.name, partition.partition_index);
+            (key, ClientError::check(partition.error_code, None).map(|()| committed))
         })
     })
 }
@@ -171,7 +179,9 @@ pub(crate) fn offset_fetch(
     partitions: Option<&[TopicPartition]>,
     version: i16,
 ) -> OffsetFetchRequest {
-    let topics = partitions.map(|all| by_topic(all.iter().map(|place| (place, place.partition))));
+    let topics = partitions.map(|partitions| {
+        by_topic(partitions.iter().map(|partition| (partition, partition.partition)))
+    });
     let mut request = OffsetFetchRequest::default();
     if version >= 8 {
         let topics = topics.map(|topics| {
@@ -219,7 +229,7 @@ pub async fn commit(
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), ClientError> {
     let positions =
-        offsets.iter().map(|(place, offset)| (place.clone(), (*offset, -1))).collect_map();
+        offsets.iter().map(|(partition, offset)| (partition.clone(), (*offset, -1))).collect_map();
     commit_positions(cluster, group, committer, &positions).await
 }
 
@@ -253,7 +263,8 @@ pub async fn commit_with_metadata(
         .await
 }
 
-/// One attempt to commit, with tagged fields.
+/// Makes one attempt to commit the `positions` for a group, each with its `metadata` if there is
+/// any. The request carries `unknown_tags`. Returns the error of the first rejected partition.
 pub async fn commit_once(
     cluster: &mut Cluster,
     group: &str,
@@ -264,23 +275,23 @@ pub async fn commit_once(
     use vltava_protocol::wire::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     };
+
     let connection = cluster.group_coordinator(group).await?;
     let version = connection.version_up_to::<OffsetCommitRequest>(NAMED_VERSION_MAX)?;
-    let each = positions.iter().map(|(place, &(committed_offset, committed_leader_epoch))| {
-        let partition_index = place.partition;
+    let partitions = positions.iter().map(|(key, &(committed_offset, committed_leader_epoch))| {
+        let partition_index = key.partition;
         let partition = OffsetCommitRequestPartition {
             partition_index,
             committed_offset,
             committed_leader_epoch,
-            committed_metadata: Some(metadata.get(place).cloned().unwrap_or_default()),
+            committed_metadata: Some(metadata.get(key).cloned().unwrap_or_default()),
             ..Default::default()
         };
-        (place, partition)
+        (key, partition)
     });
-    let topics = by_topic(each).into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
-        name: name.to_owned(),
-        partitions,
-        ..Default::default()
+
+    let topics = by_topic(partitions).into_iter().map(|(name, partitions)| {
+        OffsetCommitRequestTopic { name: name.to_owned(), partitions, ..Default::default() }
     });
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),
@@ -290,6 +301,7 @@ pub async fn commit_once(
         unknown_tags,
         ..Default::default()
     };
+
     let answer = connection.send(&request, version).await?;
     for topic in answer.topics {
         for partition in topic.partitions {

@@ -37,8 +37,8 @@ impl<'a> Target<'a> {
 }
 
 impl<'a> From<&'a TopicPartition> for Target<'a> {
-    fn from(place: &'a TopicPartition) -> Self {
-        Self::new(&place.topic, place.partition)
+    fn from(partition: &'a TopicPartition) -> Self {
+        Self::new(&partition.topic, partition.partition)
     }
 }
 
@@ -64,16 +64,16 @@ impl Broker for Connection {
 
 impl Cluster {
     /// A partition with its topic's id, if the latest metadata has one.
-    pub fn target<'a>(&self, place: &'a TopicPartition) -> Target<'a> {
-        Target::from(place).with_id(self.topic_id(&place.topic).unwrap_or_default())
+    pub fn target<'a>(&self, partition: &'a TopicPartition) -> Target<'a> {
+        Target::from(partition).with_id(self.topic_id(&partition.topic).unwrap_or_default())
     }
 
     /// The leader of a partition. Asks for metadata if none is known.
-    pub async fn find_leader(&mut self, place: &TopicPartition) -> Result<NodeId, ClientError> {
-        if self.leader(&place.topic, place.partition).is_none() {
-            self.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
+    pub async fn find_leader(&mut self, partition: &TopicPartition) -> Result<NodeId, ClientError> {
+        if self.leader(&partition.topic, partition.partition).is_none() {
+            self.metadata(Some(std::slice::from_ref(&partition.topic)), false).await?;
         }
-        self.leader(&place.topic, place.partition).ok_or_else(no_leader)
+        self.leader(&partition.topic, partition.partition).ok_or_else(no_leader)
     }
 
     /// A connection to the leader of a partition in the latest metadata.

@@ -37,16 +37,18 @@ impl Pool {
         let slot = Arc::clone(self.slots.lock().entry(address.to_owned()).or_default());
         // Limit the wait for the lock, or callers would pile up behind repeated attempts to reach a dead node.
         let wait = Duration::from_millis(self.settings.connect_timeout_ms);
-        let mut known = timeout(wait, slot.lock())
+        let mut current = timeout(wait, slot.lock())
             .await
             .map_err(|_| ClientError::Timeout(format!("no connection to {address} in time")))?;
-        if let Some(connection) = known.as_ref().filter(|known| known.is_open() && !known.is_late())
+        if let Some(connection) =
+            current.as_ref().filter(|connection| connection.is_open() && !connection.is_late())
         {
             return Ok(Arc::clone(connection));
         }
-        *known = None;
+
+        *current = None;
         let connection = Arc::new(Connection::open(address, self.settings.clone()).await?);
-        *known = Some(Arc::clone(&connection));
+        *current = Some(Arc::clone(&connection));
         Ok(connection)
     }
 
@@ -56,8 +58,8 @@ impl Pool {
         let slot = self.slots.lock().get(address).cloned();
         // A locked slot is still connecting, so it has no connection to close.
         if let Some(slot) = slot
-            && let Ok(mut known) = slot.try_lock()
-            && let Some(connection) = known.take()
+            && let Ok(mut current) = slot.try_lock()
+            && let Some(connection) = current.take()
         {
             connection.give_up();
         }

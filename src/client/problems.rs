@@ -18,32 +18,42 @@ use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::exchange;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::describe_log_dirs::{
-    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
+    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
 
 /// The time that each broker has to accept a connection and a login, and to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Adds the state of this process's other services to the tagged fields of a response, as their last one.
+/// Adds the state of the external services that this process depends on to the tagged fields of a
+/// response, as the last field.
 pub fn attach_services(tags: &mut UnknownTags) {
-    let lines: Vec<_> = dependency::reports().iter().map(line).collect();
+    let lines: Vec<_> = dependency::reports().iter().map(format_service).collect();
     if !lines.is_empty() {
         tags.push(tag::SERVICES, lines.join("\n").as_bytes());
     }
 }
 
-fn line(one: &Report) -> String {
-    let state = one.state.name();
-    format!("{state} {}: {}", one.service, if one.why.is_empty() { state } else { &one.why })
+/// One line of the tagged field: `STATE SERVICE: REASON`.
+fn format_service(report: &Report) -> String {
+    let state = report.state.name();
+    format!(
+        "{state} {}: {}",
+        report.service,
+        if report.why.is_empty() { state } else { &report.why }
+    )
 }
 
-/// What is wrong with this process's other services.
+/// The problems of the external services that this process depends on.
 pub fn of_services() -> Vec<Problem> {
-    let all = dependency::reports().into_iter().filter_map(|one| service(0, &line(&one)));
-    all.filter(|one| one.severity != Severity::Fine).collect()
+    dependency::reports()
+        .into_iter()
+        .filter_map(|report| parse_service(0, &format_service(&report)))
+        .filter(|problem| problem.severity != Severity::Fine)
+        .collect()
 }
 
-/// Makes a new connection, and one request. Returns the [`refusal`], if there is one.
+/// Makes a new connection and one request, to find out whether TLS and the login work. Returns the
+/// [`refusal`], if there is one.
 pub async fn try_connecting(route: &Route, address: &str, client_id: &str) -> Option<String> {
     // Not a `Connection`, which keeps no reason for its end.
     let trial = async {
@@ -53,7 +63,7 @@ pub async fn try_connecting(route: &Route, address: &str, client_id: &str) -> Op
         let request = exchange::frame(&ApiVersionsRequest::default(), 0, 0, Some(client_id))?;
         // A peer that has closed the connection may have sent its reason first.
         if stream.write_all(&request).await.is_ok() {
-            drop(stream.flush().await);
+            let _ = stream.flush().await;
         }
         Ok::<_, ClientError>(read_frame(&mut stream, None).await?)
     };
@@ -77,7 +87,8 @@ pub fn refusal(error: &ClientError) -> Option<String> {
     }
 }
 
-fn service(node: NodeId, line: &str) -> Option<Problem> {
+/// Parses a line from [`format_service`] into a problem of `node`.
+fn parse_service(node: NodeId, line: &str) -> Option<Problem> {
     let (state, text) = line.split_once(' ')?;
     let severity = match state {
         "idle" | "working" => Severity::Fine,
@@ -90,9 +101,9 @@ fn service(node: NodeId, line: &str) -> Option<Problem> {
 /// The report of `node` in the tagged fields of its response, with the state of each of its services.
 pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
     let services = String::from_utf8_lossy(tags.get(tag::SERVICES).unwrap_or_default());
-    let mut all = problems::attached(node, tags);
-    all.extend(services.lines().filter_map(|line| service(node, line)));
-    all
+    let mut problems = problems::attached(node, tags);
+    problems.extend(services.lines().filter_map(|line| parse_service(node, line)));
+    problems
 }
 
 /// The problems of all unfenced brokers. Given `partitions`, a full directory counts only if it has one of them. A
@@ -102,12 +113,12 @@ pub async fn of_brokers(
     partitions: Vec<DescribableLogDirTopic>,
 ) -> Result<Vec<Problem>, ClientError> {
     let brokers = cluster.node_ids().await?;
-    let mut all = with_services(cluster, &brokers, partitions).await;
-    all.retain(|one| one.severity != Severity::Fine);
-    Ok(all)
+    let mut problems = with_services(cluster, &brokers, partitions).await;
+    problems.retain(|problem| problem.severity != Severity::Fine);
+    Ok(problems)
 }
 
-/// As [`of_brokers`], for these brokers, and also the services with which nothing is wrong.
+/// Like [`of_brokers`], for the given `brokers`. The result also lists the services that work.
 pub async fn with_services(
     cluster: &mut Cluster,
     brokers: &[NodeId],
@@ -116,36 +127,44 @@ pub async fn with_services(
     let is_for_all = partitions.is_empty();
     let request =
         DescribeLogDirsRequest { topics: Some(partitions), unknown_tags: problems::question() };
-    let mut found = Vec::new();
+
+    let mut problems = Vec::new();
     for (node, answer) in cluster.ask_each(brokers, &request, ANSWER_MAX).await {
-        let answer = answer.and_then(|it| ClientError::check(it.error_code, None).map(|()| it));
+        let answer =
+            answer.and_then(|answer| ClientError::check(answer.error_code, None).map(|()| answer));
         match answer {
-            Ok(answer) => found.extend(in_answer(node, &answer, is_for_all)),
+            Ok(answer) => problems.extend(in_answer(node, &answer, is_for_all)),
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {}
             Err(error) => {
                 let text = format!("does not answer here, so its disks are unknown: {error}");
-                found.push(Code::Unanswered.problem(text).on(node));
+                problems.push(Code::Unanswered.problem(text).on(node));
             }
         }
     }
-    found
+    problems
 }
 
+/// The problems in one broker's response: failed and full log directories, and its own report.
+/// Unless `is_for_all`, a full directory counts only if it has one of the requested partitions.
 fn in_answer(node: NodeId, answer: &DescribeLogDirsResponse, is_for_all: bool) -> Vec<Problem> {
-    let of_dir = |dir: &DescribeLogDirsResult| {
-        if dir.error_code != 0 {
-            return Some(Problem::has_failed(&dir.log_dir).on(node));
-        }
+    let mut problems = Vec::new();
+    for dir in &answer.results {
         let matters = is_for_all || dir.topics.iter().any(|topic| !topic.partitions.is_empty());
         let is_full = dir.total_bytes > 0 && dir.usable_bytes == 0;
-        (is_full && matters).then(|| Problem::no_room(&dir.log_dir).on(node))
-    };
-    answer.results.iter().filter_map(of_dir).chain(reported(node, &answer.unknown_tags)).collect()
+        if dir.error_code != 0 {
+            problems.push(Problem::has_failed(&dir.log_dir).on(node));
+        } else if is_full && matters {
+            problems.push(Problem::no_room(&dir.log_dir).on(node));
+        }
+    }
+    problems.extend(reported(node, &answer.unknown_tags));
+    problems
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResult;
 
     #[test]
     fn full_and_failed_directories_and_reports_are_problems() {

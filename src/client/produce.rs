@@ -11,16 +11,22 @@ use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-/// Writes batches to partitions of one topic, with `acks=all`. The leader waits `timeout_ms` for its followers.
+/// Builds the request that writes batches to partitions of one topic, with `acks=all`. The leader
+/// waits `timeout_ms` for its followers.
 pub fn request(
     (topic, topic_id): (&str, TopicId),
     batches: impl IntoIterator<Item = (PartitionId, Bytes)>,
     timeout_ms: i32,
 ) -> ProduceRequest {
-    let data =
-        |(index, batch)| PartitionProduceData { index, records: Some(batch), ..Default::default() };
     let name = topic.into();
-    let partition_data = batches.into_iter().map(data).collect();
+    let partition_data = batches
+        .into_iter()
+        .map(|(index, batch)| PartitionProduceData {
+            index,
+            records: Some(batch),
+            ..Default::default()
+        })
+        .collect();
     let topic = TopicProduceData { name, topic_id, partition_data, ..Default::default() };
     ProduceRequest { acks: -1, timeout_ms, topic_data: [topic].into(), ..Default::default() }
 }
@@ -33,11 +39,11 @@ pub fn version_max(request: &ProduceRequest) -> i16 {
 /// Writes a batch with `acks=all`, and returns its offset. After an error it may or may not be in the log.
 pub async fn send(
     leader: &impl Broker,
-    at: Target<'_>,
+    target: Target<'_>,
     batch: Bytes,
     timeout_ms: i32,
 ) -> Result<Offset, ClientError> {
-    let request = request((at.topic, at.topic_id), [(at.partition, batch)], timeout_ms);
+    let request = request((target.topic, target.topic_id), [(target.partition, batch)], timeout_ms);
     let topics = leader.ask_up_to(&request, version_max(&request)).await?.responses;
     let written = topics
         .into_iter()
@@ -55,12 +61,13 @@ pub async fn new_producer_id(cluster: &mut Cluster) -> Result<(i64, i16), Client
         transaction_timeout_ms: i32::MAX,
         ..Default::default()
     };
-    let asking = async |cluster: &mut Cluster| {
-        let answer = cluster.ask(&request).await?;
-        ClientError::check(answer.error_code, None)?;
-        Ok((answer.producer_id, answer.producer_epoch))
-    };
-    cluster.retry(asking).await
+    cluster
+        .retry(async |cluster| {
+            let answer = cluster.ask(&request).await?;
+            ClientError::check(answer.error_code, None)?;
+            Ok((answer.producer_id, answer.producer_epoch))
+        })
+        .await
 }
 
 #[cfg(test)]

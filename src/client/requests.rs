@@ -69,17 +69,17 @@ pub fn fetch(topic: &str, partition: i32, offset: i64) -> FetchRequest {
 /// The error of the one partition of a fetch, and its records: offset and value.
 pub fn fetched(response: &FetchResponse) -> (i16, Vec<(i64, String)>) {
     let partition = &response.responses[0].partitions[0];
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     for batch in split(partition.records.as_deref().unwrap_or_default()) {
         let batch = batch.expect("the fetched bytes are record batches");
         batch.check_crc().expect("the fetched batch has a valid CRC");
         for record in batch.payload(1 << 20).expect("the batch decompresses").records() {
             let record = record.expect("the batch has valid records");
             let value = record.value.map(|value| String::from_utf8_lossy(value).into_owned());
-            found.push((record.offset, value.unwrap_or_default()));
+            records.push((record.offset, value.unwrap_or_default()));
         }
     }
-    (partition.error_code, found)
+    (partition.error_code, records)
 }
 
 /// Commits a group's offset in a topic.

@@ -54,10 +54,12 @@ impl Route {
         &self,
         address: &str,
         client_id: &str,
-        (request, version): (&R, i16),
+        request: &R,
+        version: i16,
     ) -> Result<(Stream, R::Response), ClientError> {
         let (stream, attempt) = self.transport.connect(address, Buffers::default()).await?;
         let (mut stream, _) = self.security.protect(stream, address, client_id).await?;
+
         let mut requests = FirstRequests { stream: &mut stream, client_id, next_id: 0 };
         let greeting = ApiVersionsRequest {
             client_software_name: crate::identity::SOFTWARE.to_owned(),
@@ -94,8 +96,8 @@ impl Security {
         self.0.load().tls.as_ref().map_or(Ok(false), |tls| tls.reload())
     }
 
-    /// Runs TLS and SASL on a new connection to `address`. If the session expires, returns the time from which another
-    /// connection should be used.
+    /// Runs TLS and SASL on a new connection to `address`, as far as they are configured. If the
+    /// SASL session expires, also returns the time from which another connection should be used.
     pub(super) async fn protect(
         &self,
         mut stream: Stream,
@@ -114,6 +116,7 @@ impl Security {
                 }
             })?;
         }
+
         let mut used_up_at = None;
         if let Some(login) = login {
             let session_ms = FirstRequests { stream: &mut stream, client_id, next_id: 0 }
@@ -151,12 +154,13 @@ impl FirstRequests<'_> {
 
     /// Runs the SASL login. Returns the session's lifetime in ms; 0 if it does not expire.
     async fn log_in(&mut self, login: &Login, host: &str) -> Result<i64, ClientError> {
-        let refused = |why: String| ClientError::Login(why);
+        let refused = ClientError::Login;
         let mut exchange = login.begin(host).await.map_err(refused)?;
         let mechanism = login.mechanism().name();
         let request =
             SaslHandshakeRequest { mechanism: mechanism.to_owned(), ..Default::default() };
         let answer = self.ask(&request, 1).await?;
+
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::UnsupportedSaslMechanism) => {
@@ -179,6 +183,8 @@ impl FirstRequests<'_> {
                 )));
             }
         }
+
+        // Exchange messages until the mechanism is finished.
         let mut message = exchange.first().map_err(refused)?;
         loop {
             let request =

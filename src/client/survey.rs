@@ -47,7 +47,8 @@ pub async fn ask(connection: &Connection) -> Result<Option<Answer>, ClientError>
     Ok(tags.get(tag::SURVEY).and_then(Answer::decode))
 }
 
-/// Brings a question about refused credentials to a controller; none if it does not know such questions.
+/// Sends a controller a question about refused credentials; none if it does not know such
+/// questions.
 pub async fn ask_about_refusals(
     connection: &Connection,
     question: &str,

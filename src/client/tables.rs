@@ -16,16 +16,19 @@ use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 /// The time that each broker has to accept a connection and a login, and to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Asks all brokers. A table whose writer does not report has that as its problem.
+/// Lists the tables of the cluster, by asking all brokers. A table for which no broker reports as
+/// its writer gets that as a problem.
 pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
     let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     request.unknown_tags.push(tag::TABLES, &[]);
     let brokers = cluster.node_ids().await?;
+
     let mut reports: Vec<Vec<Status>> = Vec::new();
     let mut failure =
         ClientError::Unsupported("the brokers run Apache Kafka, or Vltava before 0.3.0".to_owned());
     for (id, answer) in cluster.ask_each(&brokers, &request, ANSWER_MAX).await {
-        match answer.and_then(|it| ClientError::check(it.error_code, None).map(|()| it)) {
+        match answer.and_then(|answer| ClientError::check(answer.error_code, None).map(|()| answer))
+        {
             Ok(answer) => match answer.unknown_tags.get(tag::TABLES).map(decode).transpose() {
                 Ok(report) => reports.extend(report),
                 Err(why) => {
@@ -36,13 +39,16 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
             Err(error) => failure = error,
         }
     }
+
     if reports.is_empty() {
         return Err(failure);
     }
-    let mut all = reports.concat();
-    all.sort_by_key(|table| table.writer.is_some());
+
+    // Every broker lists a table. The writer's report comes last, and so replaces the others.
+    let mut statuses = reports.concat();
+    statuses.sort_by_key(|table| table.writer.is_some());
     let mut tables = BTreeMap::new();
-    for mut table in all {
+    for mut table in statuses {
         if table.writer.is_none() && !["off", "deleted"].contains(&table.mode.as_str()) {
             let text = format!("no broker says that it writes the table of {}", table.topic);
             table.problems.push(Code::Unanswered.problem(text));
@@ -62,13 +68,10 @@ pub async fn order(
     let mut request =
         alter_request(vec![resource_with::<&str>((TABLE_RESOURCE, table), "order", [])]);
     request.unknown_tags.push(tag::TABLES, encode(order).as_bytes());
-    let answer = cluster
-        .ask_each(&[broker], &request, ANSWER_MAX)
-        .await
-        .into_iter()
-        .next()
-        .expect("each broker has a result")
-        .1?;
+    let answers = cluster.ask_each(&[broker], &request, ANSWER_MAX).await;
+    let (_, answer) = answers.into_iter().next().expect("each broker has a result");
+    let answer = answer?;
+
     for result in answer.responses {
         ClientError::check(result.error_code, result.error_message)?;
     }

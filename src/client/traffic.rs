@@ -30,11 +30,11 @@ pub struct Traffic {
 impl Traffic {
     fn count(&self, address: &str, meter: impl Fn(&mut Counts) -> &mut Meter, value: f64) {
         let now = Instant::now();
-        let (all, parts) = &mut *self.counts.lock();
-        meter(all).record(now, value);
-        match parts.get_mut(address) {
-            Some(part) => meter(part).record(now, value),
-            None => meter(parts.entry(address.to_owned()).or_default()).record(now, value),
+        let (total, by_address) = &mut *self.counts.lock();
+        meter(total).record(now, value);
+        match by_address.get_mut(address) {
+            Some(counts) => meter(counts).record(now, value),
+            None => meter(by_address.entry(address.to_owned()).or_default()).record(now, value),
         }
     }
 

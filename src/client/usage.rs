@@ -40,22 +40,23 @@ pub struct Rates {
 }
 
 impl Rates {
+    /// Adds the rates between two reports of one broker about a client, taken `seconds` apart.
     fn add(&mut self, now: &Client, before: &Client, seconds: f64) {
         let rate =
             |count: fn(&Client) -> u64| count(now).saturating_sub(count(before)) as f64 / seconds;
         self.connections += now.connections;
-        self.requests += rate(|it| it.requests);
-        self.bytes_in += rate(|it| it.bytes_in);
-        self.bytes_out += rate(|it| it.bytes_out);
-        self.thread_percent += rate(|it| it.busy_ns) / 1e7;
-        self.throttled_ms += rate(|it| it.throttled_ms);
+        self.requests += rate(|client| client.requests);
+        self.bytes_in += rate(|client| client.bytes_in);
+        self.bytes_out += rate(|client| client.bytes_out);
+        self.thread_percent += rate(|client| client.busy_ns) / 1e7;
+        self.throttled_ms += rate(|client| client.throttled_ms);
         self.sent_on = self.sent_on.max(now.sent_on);
         self.wrote = self.wrote.max(now.wrote);
         self.read = self.read.max(now.read);
     }
 }
 
-/// What the brokers have told.
+/// The usage of a cluster by its clients, as its brokers have reported it.
 #[derive(Debug, Default)]
 pub struct Usage {
     /// The clients, the most expensive one first.
@@ -67,9 +68,9 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The same for programs and the console.
+    /// The usage as JSON, for programs and the console.
     pub fn json(&self) -> Value {
-        let client = |(identity, rates): &(Identity, Rates)| {
+        let clients = self.clients.iter().map(|(identity, rates)| {
             let mut row = json!(identity);
             row["connections"] = json!(rates.connections);
             row["requestsPerSecond"] = json!(rates.requests.round());
@@ -77,16 +78,18 @@ impl Usage {
             row["bytesOutPerSecond"] = json!(rates.bytes_out.round());
             row["threadPercent"] = json!((rates.thread_percent * 100.0).round() / 100.0);
             row["throttledMsPerSecond"] = json!(rates.throttled_ms.round());
-            (row["lastWrite"], row["lastRead"]) = (json!(rates.wrote), json!(rates.read));
+            row["lastWrite"] = json!(rates.wrote);
+            row["lastRead"] = json!(rates.read);
             row["lastSentOn"] = json!(rates.sent_on);
             row
-        };
-        let clients = Vec::from_iter(self.clients.iter().map(client));
+        });
+        let clients: Vec<_> = clients.collect();
         json!({"clients": clients, "since": self.since, "unknownBrokers": self.unknown})
     }
 }
 
-/// Watches the clients for `time`: all that are connected or active, or all that have ever used `topic`.
+/// Measures the clients' rates from two reports of each broker, `time` apart. The result has all
+/// clients that are connected or active, or with a `topic` all that have ever used it.
 pub async fn watch(
     cluster: &mut Cluster,
     topic: Option<String>,
@@ -102,31 +105,38 @@ pub async fn watch(
             brokers.push(broker.broker_id);
         }
     }
+
     let first = ask(cluster, &brokers, &question, &mut usage).await?;
     tokio::time::sleep(time).await;
     let answering = Vec::from_iter(first.keys().copied());
+
     let mut clients: BTreeMap<Identity, Rates> = BTreeMap::new();
     for (broker, report) in ask(cluster, &answering, &question, &mut usage).await? {
         let earlier = &first[&broker];
         let seconds = (report.taken_ms - earlier.taken_ms).max(1) as f64 / 1e3;
-        let before = BTreeMap::from_iter(earlier.clients.iter().map(|it| (&it.identity, it)));
-        let new = Client::default();
+        let before =
+            BTreeMap::from_iter(earlier.clients.iter().map(|client| (&client.identity, client)));
+        let unseen = Client::default();
         for now in &report.clients {
-            let before = before.get(&now.identity).copied().unwrap_or(&new);
+            let before = before.get(&now.identity).copied().unwrap_or(&unseen);
             clients.entry(now.identity.clone()).or_default().add(now, before, seconds);
         }
         usage.since = usage.since.max(report.since);
     }
-    clients.retain(|_, it| {
-        question.topic.is_some() || it.connections > 0 || it.requests > 0.0 || it.sent_on.is_some()
+
+    clients.retain(|_, rates| {
+        question.topic.is_some()
+            || rates.connections > 0
+            || rates.requests > 0.0
+            || rates.sent_on.is_some()
     });
     usage.clients.extend(clients);
-    usage
-        .clients
-        .sort_by(|(_, one), (_, other)| other.thread_percent.total_cmp(&one.thread_percent));
+    usage.clients.sort_by(|(_, a), (_, b)| b.thread_percent.total_cmp(&a.thread_percent));
     Ok(usage)
 }
 
+/// Asks `brokers` for their reports. A broker without one is noted in `usage.unknown`, with the
+/// reason. An error code in a response fails the whole call.
 async fn ask(
     cluster: &mut Cluster,
     brokers: &[NodeId],
@@ -135,6 +145,7 @@ async fn ask(
 ) -> Result<BTreeMap<NodeId, Report>, ClientError> {
     let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     request.unknown_tags.push(tag::CLIENTS, encode(question).as_bytes());
+
     let mut reports = BTreeMap::new();
     for (broker, answer) in cluster.ask_each(brokers, &request, ANSWER_MAX).await {
         let report = match answer {
@@ -150,8 +161,12 @@ async fn ask(
             Err(error) => Err(error.to_string()),
         };
         match report {
-            Ok(report) => drop(reports.insert(broker, report)),
-            Err(why) => drop(usage.unknown.insert(broker, why)),
+            Ok(report) => {
+                reports.insert(broker, report);
+            }
+            Err(why) => {
+                usage.unknown.insert(broker, why);
+            }
         }
     }
     Ok(reports)

@@ -54,10 +54,11 @@ pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>,
         ..Default::default()
     };
     let mut acls = Vec::new();
-    for on in cluster.call(&request).await?.resources {
-        acls.extend(on.acls.into_iter().map(|acl| {
-            let codes = [on.resource_type, on.pattern_type, acl.operation, acl.permission_type];
-            Acl::new(codes, [on.resource_name.clone(), acl.principal, acl.host])
+    for resource in cluster.call(&request).await?.resources {
+        acls.extend(resource.acls.into_iter().map(|acl| {
+            let codes =
+                [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
+            Acl::new(codes, [resource.resource_name.clone(), acl.principal, acl.host])
         }));
     }
     Ok(acls)
@@ -67,8 +68,8 @@ pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>,
 pub async fn has_policy(cluster: &mut Cluster) -> Result<bool, ClientError> {
     const KEY: &str = "authorizer.class.name";
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
-    let found = settings::values(cluster, BROKER, &id, &[KEY]).await?;
-    Ok(found
+    let values = settings::values(cluster, BROKER, &id, &[KEY]).await?;
+    Ok(values
         .get(KEY)
         .and_then(Option::as_ref)
         .is_some_and(|class| class.ends_with(".OpaAuthorizer")))
@@ -82,9 +83,12 @@ pub async fn may_see_tags(
 ) -> Result<bool, ClientError> {
     /// The bit of the operation Read.
     const READ: i32 = 1 << 3;
-    let named =
-        |tag| MetadataRequestTopic { name: Some(tag_resource(tag, topic)), ..Default::default() };
-    let tags: Vec<_> = tags.map(named).collect();
+    let tags: Vec<_> = tags
+        .map(|tag| MetadataRequestTopic {
+            name: Some(tag_resource(tag, topic)),
+            ..Default::default()
+        })
+        .collect();
     let count = tags.len();
     let request = MetadataRequest {
         topics: Some(tags),
@@ -93,8 +97,8 @@ pub async fn may_see_tags(
         ..Default::default()
     };
     let answer = cluster.ask(&request).await?;
-    Ok(answer.topics.iter().filter(|tag| tag.topic_authorized_operations & READ != 0).count()
-        == count)
+    let readable = answer.topics.iter().filter(|tag| tag.topic_authorized_operations & READ != 0);
+    Ok(readable.count() == count)
 }
 
 /// All ACLs; none if the cluster has no authorizer, or one without ACLs.
@@ -109,7 +113,7 @@ pub async fn all(cluster: &mut Cluster) -> Result<Option<Vec<Acl>>, ClientError>
                 Err(error)
             }
         }
-        found => found.map(Some),
+        described => described.map(Some),
     }
 }
 

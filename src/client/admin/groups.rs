@@ -54,14 +54,16 @@ pub struct Member {
 impl Member {
     /// The member's assigned partitions, in order.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        let topics = self.assignment.iter();
-        topics.flat_map(|(topic, all)| all.iter().map(move |one| TopicPartition::new(topic, *one)))
+        self.assignment.iter().flat_map(|(topic, partitions)| {
+            partitions.iter().map(move |partition| TopicPartition::new(topic, *partition))
+        })
     }
 
     /// Whether a partition is assigned to this member.
-    pub fn owns(&self, place: &TopicPartition) -> bool {
-        let own = self.assignment.get(&place.topic);
-        own.is_some_and(|own| own.binary_search(&place.partition).is_ok())
+    pub fn owns(&self, partition: &TopicPartition) -> bool {
+        self.assignment
+            .get(&partition.topic)
+            .is_some_and(|assigned| assigned.binary_search(&partition.partition).is_ok())
     }
 }
 
@@ -87,19 +89,20 @@ pub async fn listed(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Vec<ListedGroup>>, ClientError> {
     let request = ListGroupsRequest::default();
-    let mut found = BTreeMap::new();
+    let mut groups = BTreeMap::new();
     for id in cluster.node_ids().await? {
-        let response = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
+        let response =
+            cluster.ask_coordinators_of(id, &request, |response| response.error_code).await?;
         ClientError::check(response.error_code, None)?;
-        found.insert(id, response.groups);
+        groups.insert(id, response.groups);
     }
-    Ok(found)
+    Ok(groups)
 }
 
 /// All groups of all types, sorted by name. Retries until the deadline.
 pub async fn every_group(cluster: &mut Cluster) -> Result<Vec<ListedGroup>, ClientError> {
     let mut groups: Vec<_> = cluster.retry(listed).await?.into_values().flatten().collect();
-    groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
+    groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     Ok(groups)
 }
 
@@ -109,10 +112,11 @@ pub async fn ask_group<R: Request<Response: Checked>>(
     group: &str,
     request: &R,
 ) -> Result<R::Response, ClientError> {
-    let ask = async |cluster: &mut Cluster| {
-        cluster.group_coordinator(group).await?.ask(request).await?.checked()
-    };
-    cluster.retry(ask).await
+    cluster
+        .retry(async |cluster| {
+            cluster.group_coordinator(group).await?.ask(request).await?.checked()
+        })
+        .await
 }
 
 /// The only group in a response.
@@ -125,7 +129,9 @@ fn assignment(topics: impl IntoIterator<Item = (String, Vec<PartitionId>)>) -> A
     for (topic, partitions) in topics {
         assignment.entry(topic).or_default().extend(partitions);
     }
-    assignment.values_mut().for_each(|partitions| partitions.sort_unstable());
+    for partitions in assignment.values_mut() {
+        partitions.sort_unstable();
+    }
     assignment
 }
 
@@ -137,8 +143,9 @@ pub async fn describe_classic(
 ) -> Result<Group, ClientError> {
     let request = DescribeGroupsRequest { groups: vec![name.to_owned()], ..Default::default() };
     let response = cluster.connect(&coordinator.address()).await?.ask(&request).await?;
-    let found = only_group(response.checked()?.groups)?;
-    let members = found.members.into_iter().map(|member| {
+    let group = only_group(response.checked()?.groups)?;
+
+    let members = group.members.into_iter().map(|member| {
         // Only the consumer protocol's assignments can be decoded; those of other protocol types are opaque.
         let decoded = ConsumerProtocolAssignment::decode_versioned(member.member_assignment);
         let topics = decoded.into_iter().flat_map(|(decoded, _)| decoded.assigned_partitions);
@@ -153,9 +160,10 @@ pub async fn describe_classic(
             target: None,
         }
     });
-    let name = found.group_id;
-    let state = found.group_state;
-    let assignor = found.protocol_data;
+
+    let name = group.group_id;
+    let state = group.group_state;
+    let assignor = group.protocol_data;
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs: None })
 }
 
@@ -168,11 +176,14 @@ pub async fn describe_consumer(
     let request =
         ConsumerGroupDescribeRequest { group_ids: vec![name.to_owned()], ..Default::default() };
     let response = cluster.connect(&coordinator.address()).await?.ask(&request).await?;
-    let found = only_group(response.checked()?.groups)?;
-    let read = |all: consumer_group_describe::Assignment| {
-        assignment(all.topic_partitions.into_iter().map(|it| (it.topic_name, it.partitions)))
+    let group = only_group(response.checked()?.groups)?;
+
+    let read = |sent: consumer_group_describe::Assignment| {
+        assignment(
+            sent.topic_partitions.into_iter().map(|topic| (topic.topic_name, topic.partitions)),
+        )
     };
-    let members = found.members.into_iter().map(|member| Member {
+    let members = group.members.into_iter().map(|member| Member {
         id: member.member_id,
         instance_id: member.instance_id,
         client_id: member.client_id,
@@ -182,10 +193,11 @@ pub async fn describe_consumer(
         epoch: Some(member.member_epoch),
         target: Some(read(member.target_assignment)),
     });
-    let name = found.group_id;
-    let state = found.group_state;
-    let assignor = found.assignor_name;
-    let epochs = Some((found.group_epoch, found.assignment_epoch));
+
+    let name = group.group_id;
+    let state = group.group_state;
+    let assignor = group.assignor_name;
+    let epochs = Some((group.group_epoch, group.assignment_epoch));
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs })
 }
 
@@ -194,6 +206,7 @@ pub async fn describe_group(cluster: &mut Cluster, name: &str) -> Result<Group, 
     cluster.retry(async |cluster| describe_once(cluster, name).await).await
 }
 
+/// Makes one attempt to describe a group, first as a consumer group and then as a classic group.
 async fn describe_once(cluster: &mut Cluster, name: &str) -> Result<Group, ClientError> {
     let node = cluster.coordinator(CoordinatorKind::Group, name).await?;
     // Try ConsumerGroupDescribe first: it says why a group is not a consumer group.
@@ -205,16 +218,17 @@ async fn describe_once(cluster: &mut Cluster, name: &str) -> Result<Group, Clien
                 why = error.message
             }
             Err(ClientError::Api(error)) if error.code == ErrorCode::UnsupportedVersion => {}
-            found => return found,
+            group => return group,
         }
     }
+
     let missing = |message| Err(ClientError::api(ErrorCode::GroupIdNotFound.code(), message));
     match describe_classic(cluster, node, name).await {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && why.is_some() => {
             missing(why)
         }
-        Ok(found) if found.state == "Dead" => missing(Some(format!("Group {name} not found."))),
-        found => found,
+        Ok(group) if group.state == "Dead" => missing(Some(format!("Group {name} not found."))),
+        described => described,
     }
 }
 
@@ -237,38 +251,41 @@ pub async fn share_offsets(
     let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], ..Default::default() };
     let mut offsets = Vec::new();
     for topic in only_group(ask_group(cluster, group, &request).await?.groups)?.topics {
-        let place = |index| TopicPartition::new(&topic.topic_name, index);
-        offsets.extend(topic.partitions.into_iter().map(|one| (place(one.partition_index), one)));
+        offsets.extend(topic.partitions.into_iter().map(|partition| {
+            (TopicPartition::new(&topic.topic_name, partition.partition_index), partition)
+        }));
     }
     Ok(offsets)
 }
 
-/// Sets start offsets of a share group. Retries until the deadline.
+/// Sets start offsets of a share group, and returns the partitions that were refused. Retries until
+/// the deadline.
 pub async fn alter_share_offsets(
     cluster: &mut Cluster,
     group: &str,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<Refused, ClientError> {
-    let each = offsets.iter().map(|(place, &start_offset)| {
+    let partitions = offsets.iter().map(|(key, &start_offset)| {
         let partition = AlterShareGroupOffsetsRequestPartition {
-            partition_index: place.partition,
+            partition_index: key.partition,
             start_offset,
             ..Default::default()
         };
-        (place, partition)
+        (key, partition)
     });
-    let topics = by_topic(each).into_iter().map(|(topic, partitions)| {
+    let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
         let topic_name = topic.to_owned();
         AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() }
     });
     let group_id = group.to_owned();
     let topics = topics.collect();
     let request = AlterShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
+
     let mut refused = Refused::new();
     for topic in ask_group(cluster, group, &request).await?.responses {
-        refused.extend(topic.partitions.into_iter().filter_map(|one| {
-            let error = ClientError::check(one.error_code, one.error_message).err()?;
-            Some((TopicPartition::new(&topic.topic_name, one.partition_index), error))
+        refused.extend(topic.partitions.into_iter().filter_map(|result| {
+            let error = ClientError::check(result.error_code, result.error_message).err()?;
+            Some((TopicPartition::new(&topic.topic_name, result.partition_index), error))
         }));
     }
     Ok(refused)

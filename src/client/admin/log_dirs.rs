@@ -18,15 +18,15 @@ pub async fn describe(
     broker: NodeId,
     partitions: Option<&[TopicPartition]>,
 ) -> Result<DescribeLogDirsResponse, ClientError> {
-    let topics = partitions.map(|all| {
-        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter().map(
-            |(topic, partitions)| DescribableLogDirTopic {
+    let topics = partitions.map(|partitions| {
+        by_topic(partitions.iter().map(|partition| (partition, partition.partition)))
+            .into_iter()
+            .map(|(topic, partitions)| DescribableLogDirTopic {
                 topic: topic.to_owned(),
                 partitions,
                 ..Default::default()
-            },
-        );
-        topics.collect()
+            })
+            .collect()
     });
     cluster.node(broker).await?.ask(&DescribeLogDirsRequest { topics, ..Default::default() }).await
 }
@@ -52,15 +52,18 @@ pub fn replicas(
     dir: &DescribeLogDirsResult,
 ) -> impl Iterator<Item = (TopicPartition, &DescribeLogDirsPartition)> {
     dir.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|it| (TopicPartition::new(&topic.name, it.partition_index), it))
+        topic
+            .partitions
+            .iter()
+            .map(|replica| (TopicPartition::new(&topic.name, replica.partition_index), replica))
     })
 }
 
 /// The request that moves a broker's replicas of `partitions` to the directory `path`.
 pub fn move_request(path: &str, partitions: &[TopicPartition]) -> AlterReplicaLogDirsRequest {
-    let topics = partitions.iter().map(|place| AlterReplicaLogDirTopic {
-        name: place.topic.clone(),
-        partitions: vec![place.partition],
+    let topics = partitions.iter().map(|partition| AlterReplicaLogDirTopic {
+        name: partition.topic.clone(),
+        partitions: vec![partition.partition],
         ..Default::default()
     });
     let path = path.to_owned();

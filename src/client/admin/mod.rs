@@ -87,6 +87,8 @@ checked! {
 
 /// The single result in the response to a request about one `thing`, such as one topic.
 fn only<T>(parts: impl IntoIterator<Item = T>, thing: &str) -> Result<T, ClientError> {
-    let lacks = || ClientError::Protocol(format!("the response lacks the {thing}"));
-    parts.into_iter().next().ok_or_else(lacks)
+    parts
+        .into_iter()
+        .next()
+        .ok_or_else(|| ClientError::Protocol(format!("the response lacks the {thing}")))
 }

@@ -47,28 +47,29 @@ pub async fn reassignments(
     let request = ListPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
     let mut ongoing = Vec::new();
     for topic in cluster.call(&request).await?.topics {
-        ongoing.extend(topic.partitions.into_iter().map(|one| {
-            let adding = one.adding_replicas;
-            let removing = one.removing_replicas;
-            let place = TopicPartition::new(&topic.name, one.partition_index);
-            (place, Moving { replicas: one.replicas, adding, removing })
+        ongoing.extend(topic.partitions.into_iter().map(|partition| {
+            let adding = partition.adding_replicas;
+            let removing = partition.removing_replicas;
+            let key = TopicPartition::new(&topic.name, partition.partition_index);
+            (key, Moving { replicas: partition.replicas, adding, removing })
         }));
     }
     Ok(ongoing)
 }
 
-/// Requests new replicas for partitions. None cancels a reassignment.
+/// Requests new replicas for partitions; `None` cancels a partition's reassignment. Returns the
+/// partitions that were refused.
 pub async fn reassign(
     cluster: &mut Cluster,
     targets: Vec<(&TopicPartition, Option<Vec<NodeId>>)>,
     allow_replication_factor_change: bool,
     timeout_ms: i32,
 ) -> Result<Refused, ClientError> {
-    let each = targets.into_iter().map(|(place, replicas)| {
-        let partition_index = place.partition;
-        (place, ReassignablePartition { partition_index, replicas, ..Default::default() })
+    let partitions = targets.into_iter().map(|(key, replicas)| {
+        let partition_index = key.partition;
+        (key, ReassignablePartition { partition_index, replicas, ..Default::default() })
     });
-    let topics = by_topic(each).into_iter().map(|(name, partitions)| ReassignableTopic {
+    let topics = by_topic(partitions).into_iter().map(|(name, partitions)| ReassignableTopic {
         name: name.to_owned(),
         partitions,
         ..Default::default()
@@ -79,11 +80,12 @@ pub async fn reassign(
         topics: topics.collect(),
         ..Default::default()
     };
+
     let mut refused = Refused::new();
     for topic in cluster.call(&request).await?.responses {
-        refused.extend(topic.partitions.into_iter().filter_map(|one| {
-            let error = ClientError::check(one.error_code, one.error_message).err()?;
-            Some((TopicPartition::new(&topic.name, one.partition_index), error))
+        refused.extend(topic.partitions.into_iter().filter_map(|result| {
+            let error = ClientError::check(result.error_code, result.error_message).err()?;
+            Some((TopicPartition::new(&topic.name, result.partition_index), error))
         }));
     }
     Ok(refused)
@@ -96,26 +98,27 @@ pub async fn elect(
     partitions: Option<&BTreeSet<TopicPartition>>,
     timeout_ms: i32,
 ) -> Result<Vec<(TopicPartition, Result<(), ClientError>)>, ClientError> {
-    let topic_partitions = partitions.map(|all| {
-        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter().map(
-            |(topic, partitions)| TopicPartitions {
+    let topic_partitions = partitions.map(|partitions| {
+        by_topic(partitions.iter().map(|partition| (partition, partition.partition)))
+            .into_iter()
+            .map(|(topic, partitions)| TopicPartitions {
                 topic: topic.to_owned(),
                 partitions,
                 ..Default::default()
-            },
-        );
-        topics.collect()
+            })
+            .collect()
     });
     let election_type = kind as i8;
     let request =
         ElectLeadersRequest { election_type, topic_partitions, timeout_ms, ..Default::default() };
+
     let response = cluster.ask(&request).await?;
     ClientError::check(response.error_code, None)?;
     let mut outcomes = Vec::new();
     for topic in response.replica_election_results {
-        outcomes.extend(topic.partition_result.into_iter().map(|one| {
-            let outcome = ClientError::check(one.error_code, one.error_message);
-            (TopicPartition::new(&topic.topic, one.partition_id), outcome)
+        outcomes.extend(topic.partition_result.into_iter().map(|result| {
+            let outcome = ClientError::check(result.error_code, result.error_message);
+            (TopicPartition::new(&topic.topic, result.partition_id), outcome)
         }));
     }
     Ok(outcomes)
@@ -128,9 +131,12 @@ pub async fn known_offsets(
     time: Millis,
     isolation_level: i8,
 ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-    let times = partitions.into_iter().map(|place| (place, time)).collect_map();
-    let found = list_offsets(cluster, &times, isolation_level).await?;
-    Ok(found.into_iter().filter_map(|(place, offset)| Some((place, offset.ok()?))).collect_map())
+    let times = partitions.into_iter().map(|partition| (partition, time)).collect_map();
+    let offsets = list_offsets(cluster, &times, isolation_level).await?;
+    Ok(offsets
+        .into_iter()
+        .filter_map(|(partition, offset)| Some((partition, offset.ok()?)))
+        .collect_map())
 }
 
 /// The request to a leader that deletes the records before `offsets`.
@@ -138,11 +144,11 @@ pub fn delete_records_request<'a>(
     offsets: impl IntoIterator<Item = (&'a TopicPartition, Offset)>,
     timeout_ms: i32,
 ) -> DeleteRecordsRequest {
-    let each = offsets.into_iter().map(|(place, offset)| {
-        let partition_index = place.partition;
-        (place, DeleteRecordsPartition { partition_index, offset, ..Default::default() })
+    let partitions = offsets.into_iter().map(|(partition, offset)| {
+        let partition_index = partition.partition;
+        (partition, DeleteRecordsPartition { partition_index, offset, ..Default::default() })
     });
-    let topics = by_topic(each).into_iter().map(|(name, partitions)| DeleteRecordsTopic {
+    let topics = by_topic(partitions).into_iter().map(|(name, partitions)| DeleteRecordsTopic {
         name: name.to_owned(),
         partitions,
         ..Default::default()

@@ -22,8 +22,8 @@ pub async fn describe(
 ) -> Result<Vec<Quota>, ClientError> {
     let entries = cluster.call(request).await?.entries.into_iter().flatten();
     let quotas = entries.map(|entry| Quota {
-        entity: entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name)).collect(),
-        values: entry.values.into_iter().map(|it| (it.key, it.value)).collect(),
+        entity: entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name)).collect(),
+        values: entry.values.into_iter().map(|value| (value.key, value.value)).collect(),
     });
     Ok(quotas.collect())
 }
@@ -32,16 +32,17 @@ pub async fn describe(
 pub fn alter_request<V: Into<Option<f64>>>(
     changes: impl IntoIterator<Item = Quota<V>>,
 ) -> AlterClientQuotasRequest {
-    let part =
-        |(entity_type, entity_name)| EntityData { entity_type, entity_name, ..Default::default() };
-    let operation = |(key, value): (String, V)| match value.into() {
-        Some(value) => OpData { key, value, ..Default::default() },
-        None => OpData { key, remove: true, ..Default::default() },
-    };
-    let entries = changes.into_iter().map(|change| EntryData {
-        entity: change.entity.into_iter().map(part).collect(),
-        ops: change.values.into_iter().map(operation).collect(),
-        ..Default::default()
+    let entries = changes.into_iter().map(|change| {
+        let entity = change.entity.into_iter().map(|(entity_type, entity_name)| EntityData {
+            entity_type,
+            entity_name,
+            ..Default::default()
+        });
+        let ops = change.values.into_iter().map(|(key, value)| match value.into() {
+            Some(value) => OpData { key, value, ..Default::default() },
+            None => OpData { key, remove: true, ..Default::default() },
+        });
+        EntryData { entity: entity.collect(), ops: ops.collect(), ..Default::default() }
     });
     AlterClientQuotasRequest { entries: entries.collect(), ..Default::default() }
 }

@@ -90,8 +90,8 @@ pub async fn values(
     name: &str,
     keys: &[&str],
 ) -> Result<BTreeMap<String, Option<String>>, ClientError> {
-    let found = describe(cluster, kind, name, Scope::Keys(keys)).await?;
-    Ok(found.into_iter().map(|setting| (setting.name, setting.value)).collect_map())
+    let settings = describe(cluster, kind, name, Scope::Keys(keys)).await?;
+    Ok(settings.into_iter().map(|setting| (setting.name, setting.value)).collect_map())
 }
 
 /// The values of some settings of many topics. A topic that is missing, or hidden from the user, has none.
@@ -101,10 +101,15 @@ pub async fn of_topics(
     keys: &[&str],
 ) -> Result<BTreeMap<String, BTreeMap<String, String>>, ClientError> {
     let results = cluster.ask(&describe_request(TOPIC, topics, Scope::Keys(keys))).await?.results;
-    let values = |all: Vec<Setting>| all.into_iter().filter_map(|it| Some((it.name, it.value?)));
     Ok(results
         .into_iter()
-        .map(|it| (it.resource_name, values(it.configs).collect_map()))
+        .map(|result| {
+            let values = result
+                .configs
+                .into_iter()
+                .filter_map(|setting| Some((setting.name, setting.value?)));
+            (result.resource_name, values.collect_map())
+        })
         .collect_map())
 }
 
@@ -167,13 +172,17 @@ pub async fn ask<R: Request>(
     name: &str,
     request: &R,
 ) -> Result<R::Response, ClientError> {
-    let of_controllers = cluster.is_of_controllers();
-    let is_own = kind == LOGGERS
-        || (kind == BROKER && (!of_controllers || R::KEY == ApiKey::DescribeConfigs));
-    let Some(id) = name.parse().ok().filter(|_| is_own) else { return cluster.ask(request).await };
+    let is_controller = cluster.is_of_controllers();
+    let needs_named_node = kind == LOGGERS
+        || (kind == BROKER && (!is_controller || R::KEY == ApiKey::DescribeConfigs));
+    let id = match name.parse() {
+        Ok(id) if needs_named_node => id,
+        _ => return cluster.ask(request).await,
+    };
+
     match cluster.node(id).await {
         // Controllers need not be registered. The controller that gets the request checks whether the id is its own.
-        Err(error) if of_controllers && error.code() == Some(ErrorCode::BrokerNotAvailable) => {
+        Err(error) if is_controller && error.code() == Some(ErrorCode::BrokerNotAvailable) => {
             cluster.ask(request).await
         }
         node => node?.ask(request).await,

@@ -20,11 +20,17 @@ use vltava_protocol::wire::messages::metadata::{
 
 /// The names of all topics that the user may describe.
 pub async fn names(cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
-    Ok(cluster.metadata(None, false).await?.topics.into_iter().filter_map(|it| it.name).collect())
+    Ok(cluster
+        .metadata(None, false)
+        .await?
+        .topics
+        .into_iter()
+        .filter_map(|topic| topic.name)
+        .collect())
 }
 
-/// The metadata of all topics, for a verdict on all. A user who may describe the cluster also gets those that ACLs
-/// hide, each with its error: see [`is_hidden`].
+/// The metadata of all topics, for a check that must not miss any. A user who may describe the
+/// cluster also gets the topics that ACLs hide, each with its error: see [`is_hidden`].
 pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientError> {
     let mut request =
         MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
@@ -33,7 +39,8 @@ pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientErro
     if answer.unknown_tags.get(tag::HIDDEN_TOPICS).is_some() {
         return Ok(answer);
     }
-    // Kafka and earlier releases name such topics only with their replicas.
+
+    // Kafka and earlier releases reveal hidden topics only in the lists of their log directories.
     let brokers = Vec::from_iter(answer.brokers.iter().map(|broker| broker.node_id));
     let listed = log_dirs::describe_each(cluster, &brokers).await;
     let dirs = listed.into_iter().filter_map(|(_, dirs)| dirs.ok()).flatten();
@@ -41,6 +48,7 @@ pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientErro
     for name in answer.topics.iter().filter_map(|topic| topic.name.as_ref()) {
         others.remove(name);
     }
+
     if !others.is_empty() {
         let others = cluster.metadata(Some(&Vec::from_iter(others)), false).await?.topics;
         answer.topics.extend(others.into_iter().filter(is_hidden));
@@ -58,7 +66,8 @@ pub async fn refresh(
     cluster: &mut Cluster,
     partitions: impl IntoIterator<Item = &TopicPartition>,
 ) -> Result<Vec<MetadataResponseTopic>, ClientError> {
-    let names: BTreeSet<_> = partitions.into_iter().map(|place| place.topic.clone()).collect();
+    let names: BTreeSet<_> =
+        partitions.into_iter().map(|partition| partition.topic.clone()).collect();
     Ok(cluster.metadata(Some(&Vec::from_iter(names)), false).await?.topics)
 }
 
@@ -90,10 +99,14 @@ pub fn new(
 pub fn assignments(
     replicas: impl IntoIterator<Item = (PartitionId, Vec<NodeId>)>,
 ) -> Vec<CreatableReplicaAssignment> {
-    let each = replicas.into_iter().map(|(partition_index, broker_ids)| {
-        CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
-    });
-    each.collect()
+    replicas
+        .into_iter()
+        .map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids,
+            ..Default::default()
+        })
+        .collect()
 }
 
 /// The request that creates topics.
@@ -112,7 +125,8 @@ pub async fn add_partitions(
     let topics = topics
         .into_iter()
         .map(|(name, replicas)| {
-            let assignments = replicas.map(|all| all.into_iter().map(assignment).collect());
+            let assignments =
+                replicas.map(|replicas| replicas.into_iter().map(assignment).collect());
             CreatePartitionsTopic { name, count, assignments, ..Default::default() }
         })
         .collect();
@@ -126,7 +140,9 @@ pub async fn delete(
     names: Vec<String>,
     timeout_ms: i32,
 ) -> Result<(), ClientError> {
-    let topic = |name| DeleteTopicState { name: Some(name), ..Default::default() };
-    let topics = names.into_iter().map(topic).collect();
+    let topics = names
+        .into_iter()
+        .map(|name| DeleteTopicState { name: Some(name), ..Default::default() })
+        .collect();
     cluster.call(&DeleteTopicsRequest { topics, timeout_ms, ..Default::default() }).await.map(drop)
 }

@@ -17,13 +17,13 @@ use vltava_protocol::wire::messages::write_txn_markers::{
 
 /// The request to a broker for the producers in its logs of `partitions`.
 pub fn producers_request(partitions: &[TopicPartition]) -> DescribeProducersRequest {
-    let topics = by_topic(partitions.iter().map(|place| (place, place.partition))).into_iter().map(
-        |(name, partition_indexes)| TopicRequest {
+    let topics = by_topic(partitions.iter().map(|partition| (partition, partition.partition)))
+        .into_iter()
+        .map(|(name, partition_indexes)| TopicRequest {
             name: name.to_owned(),
             partition_indexes,
             ..Default::default()
-        },
-    );
+        });
     DescribeProducersRequest { topics: topics.collect(), ..Default::default() }
 }
 
@@ -33,25 +33,28 @@ pub async fn of_producers(
     producer_id_filters: Vec<i64>,
 ) -> Result<BTreeMap<i64, (NodeId, TransactionState)>, ClientError> {
     let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
-    let mut found = BTreeMap::new();
+    let mut transactions = BTreeMap::new();
     for id in cluster.node_ids().await? {
-        let answer = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
+        let answer =
+            cluster.ask_coordinators_of(id, &request, |response| response.error_code).await?;
         ClientError::check(answer.error_code, None)?;
         let names = answer.transaction_states.into_iter().map(|state| state.transactional_id);
         let transactional_ids: Vec<_> = names.collect();
         if transactional_ids.is_empty() {
             continue;
         }
+
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
         for state in cluster.node(id).await?.ask(&request).await?.transaction_states {
-            // If a moving coordinator's transaction were left out, it would seem to hang.
+            // Only an id that is gone is skipped. If the transaction of a moving coordinator were
+            // left out, it would seem to hang.
             if state.error_code != ErrorCode::TransactionalIdNotFound.code() {
                 ClientError::check(state.error_code, None)?;
-                found.insert(state.producer_id, (id, state));
+                transactions.insert(state.producer_id, (id, state));
             }
         }
     }
-    Ok(found)
+    Ok(transactions)
 }
 
 /// The marker that aborts a producer's transaction. A producer that has had no marker yet has a negative coordinator

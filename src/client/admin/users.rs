@@ -12,14 +12,15 @@ use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUs
 pub async fn all(cluster: &mut Cluster) -> Result<Vec<(String, Vec<Mechanism>)>, ClientError> {
     let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
     let users = cluster.call(&request).await?.results.into_iter().map(|user| {
-        let known = user.credential_infos.iter().filter_map(|it| Mechanism::from_id(it.mechanism));
-        (user.user, known.collect())
+        let mechanisms =
+            user.credential_infos.iter().filter_map(|info| Mechanism::from_id(info.mechanism));
+        (user.user, mechanisms.collect())
     });
     Ok(users.collect())
 }
 
-/// Deletes the credentials of a user for some mechanisms, and sets those of others from a password and a number of
-/// iterations. A password is salted and hashed here; it is never sent.
+/// Deletes a user's credentials for the mechanisms in `deleted`, and sets those in `set`, each from
+/// a password and a number of iterations. A password is salted and hashed here; it is never sent.
 pub async fn alter(
     cluster: &mut Cluster,
     user: &str,
@@ -31,6 +32,7 @@ pub async fn alter(
         mechanism: mechanism.id(),
         ..Default::default()
     });
+
     let upsertions = set.iter().map(|&(mechanism, password, iterations)| {
         let salt = Uuid::random().as_bytes().to_vec();
         let salted = mechanism.salted_password(password, &salt, iterations.unsigned_abs());
@@ -43,6 +45,7 @@ pub async fn alter(
             ..Default::default()
         }
     });
+
     let deletions = deletions.collect();
     let upsertions = upsertions.collect();
     let request = AlterUserScramCredentialsRequest { deletions, upsertions, ..Default::default() };

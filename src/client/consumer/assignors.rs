@@ -86,10 +86,11 @@ fn range(
     for (topic, &count) in partitions {
         let members: Vec<_> =
             subscriptions.iter().filter(|(_, topics)| topics.contains(topic)).collect();
-        let Ok(among @ 1..) = i32::try_from(members.len()) else { continue };
+        let Ok(member_count @ 1..) = i32::try_from(members.len()) else { continue };
+
         let mut next = 0;
-        for ((member, _), place) in members.into_iter().zip(0..) {
-            let end = next + count / among + i32::from(place < count % among);
+        for ((member, _), index) in members.into_iter().zip(0..) {
+            let end = next + count / member_count + i32::from(index < count % member_count);
             if end > next
                 && let Some(topics) = assigned.get_mut(member)
             {
@@ -110,16 +111,17 @@ fn round_robin(
     let mut turn = 0;
     for (topic, &count) in partitions {
         for partition in 0..count {
-            let turns = (0..members.len()).map(|skipped| (turn + skipped) % members.len());
-            let wants =
-                |at: &usize| members.get(*at).is_some_and(|(_, topics)| topics.contains(topic));
-            let Some(at) = turns.into_iter().find(wants) else { break };
-            if let Some((member, _)) = members.get(at)
+            let subscriber =
+                (0..members.len()).map(|skipped| (turn + skipped) % members.len()).find(|index| {
+                    members.get(*index).is_some_and(|(_, topics)| topics.contains(topic))
+                });
+            let Some(index) = subscriber else { break };
+            if let Some((member, _)) = members.get(index)
                 && let Some(topics) = assigned.get_mut(*member)
             {
                 topics.entry(topic.clone()).or_default().push(partition);
             }
-            turn = at + 1;
+            turn = index + 1;
         }
     }
 }

@@ -45,7 +45,7 @@ impl Chunk {
     pub fn end(&self) -> Result<Offset, ClientError> {
         let mut end = self.position;
         for batch in split(&self.bytes) {
-            end = end.max(batch.map_err(wrong)?.header().next_offset());
+            end = end.max(batch.map_err(invalid_records)?.header().next_offset());
         }
         Ok(end)
     }
@@ -61,11 +61,12 @@ impl Chunk {
     pub fn filled(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
         let mut ranges: Vec<(Offset, Offset)> = Vec::new();
         let mut add = |first: Offset, last: Offset| match ranges.last_mut() {
-            Some(before) if before.1.checked_add(1) == Some(first) => before.1 = last,
+            Some(previous) if previous.1.checked_add(1) == Some(first) => previous.1 = last,
             _ => ranges.push((first, last)),
         };
+
         for batch in split(&self.bytes) {
-            let batch = batch.map_err(wrong)?;
+            let batch = batch.map_err(invalid_records)?;
             let header = batch.header();
             if header.is_control() {
                 continue;
@@ -74,36 +75,39 @@ impl Chunk {
                 add(header.base_offset, header.last_offset());
                 continue;
             }
-            for record in batch.payload(UNPACKED_BYTES_MAX).map_err(wrong)?.records() {
-                let offset = record.map_err(wrong)?.offset;
+            for record in batch.payload(UNPACKED_BYTES_MAX).map_err(invalid_records)?.records() {
+                let offset = record.map_err(invalid_records)?.offset;
                 add(offset, offset);
             }
         }
         Ok(ranges)
     }
 
-    /// Calls `see` with each record and its batch header, until `see` breaks. Returns the offset after the last record
-    /// that `see` accepted.
+    /// Calls `visit` with each record from the chunk's position on, and with its batch header,
+    /// until it breaks. Control records and aborted transactions are skipped. Returns the offset at
+    /// which to continue, which is after the record at which `visit` broke.
     pub fn records(
         &self,
-        see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
+        visit: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
-        self.records_within(UNPACKED_BYTES_MAX, see)
+        self.records_within(UNPACKED_BYTES_MAX, visit)
     }
 
-    /// Like `records`, but a batch that decompresses to more than `bytes_max` is an error.
+    /// Like [`Chunk::records`], but a batch that decompresses to more than `bytes_max` is an error.
     pub fn records_within(
         &self,
         bytes_max: usize,
-        mut see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
         let mut aborted = self.aborted.clone().unwrap_or_default();
         // The earliest transaction comes last, where `pop_if` takes it.
         aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        // The producers whose current transaction is aborted.
         let mut aborting = BTreeSet::new();
         let mut next = self.position;
+
         for batch in split(&self.bytes) {
-            let batch = batch.map_err(wrong)?;
+            let batch = batch.map_err(invalid_records)?;
             let header = *batch.header();
             // Everything that the producer wrote from the transaction's first record to its marker is aborted.
             while let Some(transaction) =
@@ -111,21 +115,25 @@ impl Chunk {
             {
                 aborting.insert(transaction.producer_id);
             }
+
             // Brokers send whole stored batches: the first ones may lie before the fetch offset.
             if header.next_offset() <= self.position && !header.is_control() {
                 continue;
             }
+
             // Control batches are read, since they end the transactions.
-            let left_out = !header.is_control()
+            let is_aborted = !header.is_control()
                 && header.is_transactional()
                 && aborting.contains(&header.producer_id);
-            if !left_out {
-                batch.check_crc().map_err(wrong)?;
-                let payload = batch.payload(bytes_max).map_err(wrong)?;
+            if !is_aborted {
+                batch.check_crc().map_err(invalid_records)?;
+                let payload = batch.payload(bytes_max).map_err(invalid_records)?;
                 for record in payload.records() {
-                    let record = record.map_err(wrong)?;
+                    let record = record.map_err(invalid_records)?;
                     if header.is_control() {
-                        if ControlType::parse(record.key).map_err(wrong)? == ControlType::Abort {
+                        if ControlType::parse(record.key).map_err(invalid_records)?
+                            == ControlType::Abort
+                        {
                             aborting.remove(&header.producer_id);
                         }
                         continue;
@@ -134,11 +142,12 @@ impl Chunk {
                         continue;
                     }
                     next = record.offset + 1;
-                    if see(&header, &record).is_break() {
+                    if visit(&header, &record).is_break() {
                         return Ok(next);
                     }
                 }
             }
+
             // Compaction may have removed the batch's last records: resuming after the last remaining one would fetch
             // the same batch forever.
             next = next.max(header.next_offset());
@@ -147,7 +156,7 @@ impl Chunk {
     }
 }
 
-fn wrong(error: RecordsError) -> ClientError {
+fn invalid_records(error: RecordsError) -> ClientError {
     ClientError::Protocol(error.to_string())
 }
 

@@ -117,6 +117,7 @@ impl ClassicMember {
         self.committer.generation_id == Committer::default().generation_id
     }
 
+    /// Makes one attempt to join: JoinGroup, the assignment if this member leads, and SyncGroup.
     async fn join_once(
         &mut self,
         cluster: &mut Cluster,
@@ -132,6 +133,7 @@ impl ClassicMember {
         self.sync_group(&connection, joined, assignments).await
     }
 
+    /// Sends JoinGroup, and stores the member id, the generation and whether this member leads.
     async fn join_group(
         &mut self,
         connection: &Connection,
@@ -154,6 +156,7 @@ impl ClassicMember {
             protocols: protocols.collect(),
             ..Default::default()
         };
+
         let version = connection.version_of::<JoinGroupRequest>()?;
         let joined = connection.send_within(&request, version, self.rebalance_wait()).await?;
         if joined.error_code == ErrorCode::MemberIdRequired.code() {
@@ -162,6 +165,7 @@ impl ClassicMember {
             return Err(ClientError::api(joined.error_code, None));
         }
         ClientError::check(joined.error_code, None)?;
+
         self.committer =
             Committer { member_id: joined.member_id.clone(), generation_id: joined.generation_id };
         self.is_leader = joined.leader == joined.member_id;
@@ -191,20 +195,27 @@ impl ClassicMember {
             assignments,
             ..Default::default()
         };
+
         let version = connection.version_of::<SyncGroupRequest>()?;
         let synced = connection.send_within(&request, version, self.rebalance_wait()).await?;
         ClientError::check(synced.error_code, None)?;
         if synced.assignment.is_empty() {
             return Ok(Vec::new());
         }
+
         let (assignment, _) = ConsumerProtocolAssignment::decode_versioned(synced.assignment)?;
-        let places = assignment.assigned_partitions.into_iter().flat_map(|topic| {
+        let partitions = assignment.assigned_partitions.into_iter().flat_map(|topic| {
             let name = topic.topic;
-            topic.partitions.into_iter().map(move |p| TopicPartition::new(name.clone(), p))
+            topic
+                .partitions
+                .into_iter()
+                .map(move |partition| TopicPartition::new(name.clone(), partition))
         });
-        Ok(places.collect())
+        Ok(partitions.collect())
     }
 
+    /// Sends a heartbeat if one is due. A rebalance or a removal is noted for
+    /// [`Self::take_change`].
     pub(super) async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if self.is_removed() || Instant::now() < self.next_heartbeat {
             return Ok(());
@@ -213,6 +224,7 @@ impl ClassicMember {
             self.next_heartbeat = Instant::now() + self.heartbeat_interval;
             return Ok(());
         };
+
         self.next_heartbeat = Instant::now() + RETRY;
         if error.code() == Some(ErrorCode::RebalanceInProgress) {
             self.is_rebalancing = true;
@@ -297,6 +309,7 @@ impl ClassicMember {
             reason: Some("the consumer is being closed".to_owned()),
             ..Default::default()
         };
+
         let Ok(connection) = cluster.group_coordinator(&self.group).await else { return };
         let Ok(version) = connection.version_of::<LeaveGroupRequest>() else { return };
         let mut request = LeaveGroupRequest { group_id: self.group.clone(), ..Default::default() };
@@ -311,7 +324,7 @@ impl ClassicMember {
         }
     }
 
-    /// The assignment of every member, as the leader sends it to the coordinator.
+    /// As the group's leader, computes the assignment of every member, for the SyncGroup request.
     async fn assign(
         &mut self,
         cluster: &mut Cluster,
@@ -320,27 +333,36 @@ impl ClassicMember {
         let mut subscriptions = BTreeMap::new();
         let mut owned = Vec::new();
         for member in &joined.members {
-            let subscription =
-                ConsumerProtocolSubscription::decode_versioned(member.metadata.clone());
-            let (subscription, _) = subscription?;
+            let (subscription, _) =
+                ConsumerProtocolSubscription::decode_versioned(member.metadata.clone())?;
             let name = Name::new(&member.member_id, member.group_instance_id.as_deref());
-            owned.extend(subscription.owned_partitions.into_iter().map(|it| (name.clone(), it)));
+            owned.extend(
+                subscription.owned_partitions.into_iter().map(|topic| (name.clone(), topic)),
+            );
             subscriptions.insert(name, subscription.topics);
         }
+
         // The leader also assigns topics that only other members subscribe to.
         let topics: BTreeSet<String> = subscriptions.values().flatten().cloned().collect();
         let mut counts = self.partition_counts(cluster, topics.into_iter().collect()).await?;
-        let chosen =
-            |assignor: &&Assignor| joined.protocol_name.as_deref() == Some(assignor.name());
-        let assignor = self.assignors.iter().find(chosen).copied().unwrap_or(Assignor::Range);
+        let assignor = self
+            .assignors
+            .iter()
+            .copied()
+            .find(|assignor| joined.protocol_name.as_deref() == Some(assignor.name()))
+            .unwrap_or(Assignor::Range);
         let mut assigned = assignor.assign(&subscriptions, &counts);
         if assignor == Assignor::CooperativeSticky {
-            for (owner, its) in owned {
-                super::assignors::withhold(&mut assigned, &owner, &its.topic, &its.partitions);
+            for (owner, topic) in owned {
+                super::assignors::withhold(&mut assigned, &owner, &topic.topic, &topic.partitions);
             }
         }
+
+        // Remember the other members' topics, so that a change of their partitions causes a
+        // rebalance.
         counts.retain(|topic, _| !self.topics.contains(topic));
         self.topics_of_others = counts;
+
         let mut assignments = Vec::new();
         for (name, topics) in assigned {
             let assigned_partitions = topics.into_iter().map(|(topic, partitions)| {

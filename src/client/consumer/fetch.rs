@@ -27,27 +27,32 @@ impl Consumer {
         if self.buffered_bytes >= self.settings.buffered_bytes_max || !self.assigned {
             return Ok(());
         }
+
         let mut leaders: BTreeMap<NodeId, Positions> = BTreeMap::new();
-        for (place, position) in &self.positions {
+        for (partition, position) in &self.positions {
             if let Position::At(offset, epoch) = *position
-                && let Some(leader) = self.cluster.leader(&place.topic, place.partition)
+                && let Some(leader) = self.cluster.leader(&partition.topic, partition.partition)
                 && !self.fetching.contains_key(&leader)
             {
-                leaders.entry(leader).or_default().insert(place.clone(), (offset, epoch));
+                leaders.entry(leader).or_default().insert(partition.clone(), (offset, epoch));
             }
         }
+
         for (leader, asked) in leaders {
             match self.start_fetch(leader, &asked).await {
-                Ok(()) => drop(self.fetching.insert(leader, asked)),
-                Err(error) => self.skip(asked.keys(), error)?,
+                Ok(()) => {
+                    self.fetching.insert(leader, asked);
+                }
+                Err(error) => self.skip_until_refresh(asked.keys(), error)?,
             }
         }
         Ok(())
     }
 
     async fn start_fetch(&mut self, leader: NodeId, asked: &Positions) -> Result<(), ClientError> {
-        let limit =
-            partition::version_max(asked.keys().map(|place| self.cluster.target(place).topic_id));
+        let limit = partition::version_max(
+            asked.keys().map(|partition| self.cluster.target(partition).topic_id),
+        );
         let connection = self.cluster.node(leader).await?;
         let version = connection.version_up_to::<FetchRequest>(limit)?;
         let answer = connection.start(&self.request(asked, version), version)?;
@@ -59,18 +64,19 @@ impl Consumer {
         Ok(())
     }
 
+    /// Builds the Fetch request for the positions `asked`.
     fn request(&self, asked: &Positions, version: i16) -> FetchRequest {
         // A broker fills its response in this order: busy partitions must not keep the others waiting.
-        let mut places: Vec<_> = asked.iter().collect();
-        places.sort_by_key(|(place, _)| self.served.get(*place));
-        let wanted = places.into_iter().map(|(place, &(offset, epoch))| {
-            let at = self.cluster.target(place).in_epoch(self.cluster.leader_epoch(place));
-            let (at, mut partition) = at.read_from(offset, self.settings.partition_bytes);
+        let mut partitions: Vec<_> = asked.iter().collect();
+        partitions.sort_by_key(|(place, _)| self.served.get(*place));
+        let wanted = partitions.into_iter().map(|(place, &(offset, epoch))| {
+            let target = self.cluster.target(place).in_epoch(self.cluster.leader_epoch(place));
+            let (target, mut partition) = target.read_from(offset, self.settings.partition_bytes);
             // Ask for a truncation check only after a leader change. A re-created topic must give "out of range".
-            if epoch < at.leader_epoch && version >= LAST_EPOCH_VERSION_MIN {
+            if epoch < target.leader_epoch && version >= LAST_EPOCH_VERSION_MIN {
                 partition.last_fetched_epoch = epoch;
             }
-            (at, partition)
+            (target, partition)
         });
         FetchRequest {
             max_wait_ms: self.settings.max_wait_ms,
@@ -99,6 +105,9 @@ impl Consumer {
         Ok(())
     }
 
+    /// Handles one partition of a fetch response, which was fetched at `offset`: buffers its
+    /// records and advances its position, or moves the position after a truncation or if it is out
+    /// of range.
     fn buffer_partition(
         &mut self,
         place: TopicPartition,
@@ -108,17 +117,19 @@ impl Consumer {
         if partition.error_code == ErrorCode::OffsetOutOfRange.code() {
             let why = format!("Offset {offset} is out of range in {place}");
             self.require_reset(ConsumerError::OutOfRange(why))?;
-            let reset = Position::Time(self.reset_of(&place)?);
+            let reset = Position::Time(self.reset_timestamp(&place)?);
             self.seek(place, reset);
             return Ok(());
         }
+
         if let Err(error) = ClientError::check(partition.error_code, None) {
-            return self.skip([&place], error);
+            return self.skip_until_refresh([&place], error);
         }
         let diverging = &partition.diverging_epoch;
         if diverging.end_offset >= 0 {
-            return self.follow_truncation(place, offset, (diverging.end_offset, diverging.epoch));
+            return self.follow_truncation(place, offset, diverging.end_offset, diverging.epoch);
         }
+
         let aborted = partition.aborted_transactions.unwrap_or_default();
         let aborted = self.settings.committed_only.then_some(aborted);
         let chunk = Chunk::new(place, offset, partition.records.unwrap_or_default());
@@ -137,7 +148,8 @@ impl Consumer {
         &mut self,
         place: TopicPartition,
         offset: Offset,
-        (end, epoch): (Offset, LeaderEpoch),
+        end: Offset,
+        epoch: LeaderEpoch,
     ) -> Result<(), ConsumerError> {
         if end < offset {
             let why =

@@ -1,4 +1,4 @@
-//! The meaning of a fetch that brings no records although its offset is below the partition's end.
+//! Explains why a fetch returns no records although its offset is below the partition's end.
 //!
 //! Usually the records are only delayed: by remote storage, a shared object, or a quota. Rarely the log has an offset
 //! gap that no batch spans. Only the broker knows which. A reader asks with an empty tagged field in its request, and
@@ -41,14 +41,16 @@ pub fn attached(partition: &PartitionData) -> Option<Offset> {
     Some(Offset::from_be_bytes(partition.unknown_tags.get(GAP)?.try_into().ok()?))
 }
 
-/// The offset at which to resume after `answer`, an empty response to a fetch of `wanted`. `wanted.start` means to
-/// fetch again; `wanted.end` is the partition's end for this reader, according to `answer`.
+/// Returns the offset at which to resume after `answer`, an empty response to a fetch at
+/// `wanted.start`. `wanted.end` is the partition's end for this reader, according to `answer`. A
+/// result of `wanted.start` means that the records are only delayed, and the fetch must be
+/// repeated.
 ///
 /// Kafka and earlier Vltava releases send no tagged field about gaps. They never hold back records on their local disk,
 /// so the gap is skipped if the leader confirms that the fetch offset is in a local log.
 pub async fn next_offset(
     leader: &Connection,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     wanted: std::ops::Range<Offset>,
     answer: &PartitionData,
 ) -> Result<Offset, ClientError> {
@@ -58,29 +60,33 @@ pub async fn next_offset(
     if let Some(end) = attached(answer) {
         return Ok(end.clamp(wanted.start, wanted.end));
     }
-    let may_wait =
-        is_remote(leader, at, wanted.start).await? || may_be_diskless(leader, at).await?;
+
+    let may_wait = is_remote(leader, partition, wanted.start).await?
+        || may_be_diskless(leader, partition).await?;
     Ok(if may_wait { wanted.start } else { wanted.end })
 }
 
 /// Whether the leader has the record at `offset` only in remote storage.
 async fn is_remote(
     leader: &Connection,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     offset: Offset,
 ) -> Result<bool, ClientError> {
     let (timestamp, since_version) = EARLIEST_LOCAL;
     if leader.version_of::<ListOffsetsRequest>()? < since_version {
         return Ok(false);
     }
-    let response = leader.ask(&offsets::request([(at.into(), timestamp)])).await?;
+    let response = leader.ask(&offsets::request([(partition.into(), timestamp)])).await?;
     let (_, local_start) = offsets::listed(response).next().ok_or_else(missing)?;
     Ok(offset < local_start?)
 }
 
 /// Whether the topic may be diskless: false only if the leader returns its settings and they say it is not.
-async fn may_be_diskless(leader: &Connection, at: &TopicPartition) -> Result<bool, ClientError> {
-    let request = settings::describe_request(TOPIC, [&at.topic], Scope::Keys(&[DISKLESS]));
+async fn may_be_diskless(
+    leader: &Connection,
+    partition: &TopicPartition,
+) -> Result<bool, ClientError> {
+    let request = settings::describe_request(TOPIC, [&partition.topic], Scope::Keys(&[DISKLESS]));
     let Ok(configs) = settings::described(leader.ask(&request).await?) else { return Ok(true) };
     let setting = configs.iter().find(|config| config.name == DISKLESS);
     Ok(setting.is_some_and(|setting| setting.value.as_deref() != Some("false")))

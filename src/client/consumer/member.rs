@@ -1,4 +1,4 @@
-//! A member of a group, of whichever protocol the settings ask for.
+//! A group member that uses either the classic or the consumer protocol, as the settings say.
 //!
 //! After a change, a classic member rejoins and receives its whole assignment again. A member of the consumer protocol
 //! receives its new assignment with a heartbeat.

@@ -123,7 +123,8 @@ impl Consumer {
         &self.consumed
     }
 
-    /// The next chunk, waited for until `end`; none when the time is over or the assignment has changed.
+    /// Waits for the next chunk until `end`, or without a limit. Returns `None` when the time is
+    /// over, or when the assignment has changed: see [`Consumer::event`].
     pub async fn poll(&mut self, end: Option<Instant>) -> Result<Option<Chunk>, ConsumerError> {
         loop {
             self.maintain_membership(end).await?;
@@ -135,6 +136,7 @@ impl Consumer {
                 }
                 return Ok(Some(chunk));
             }
+
             if !self.events.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
                 return Ok(None);
             }
@@ -211,10 +213,10 @@ impl Consumer {
         }
     }
 
-    /// Whether `place` is still assigned, so that the rest of its chunk may be consumed.
-    pub async fn is_assigned(&mut self, place: &TopicPartition) -> Result<bool, ConsumerError> {
+    /// Whether a partition is still assigned, so that the rest of its chunk may be consumed.
+    pub async fn is_assigned(&mut self, partition: &TopicPartition) -> Result<bool, ConsumerError> {
         self.maintain_membership(None).await?;
-        Ok(self.positions.contains_key(place))
+        Ok(self.positions.contains_key(partition))
     }
 
     /// Commits offsets, sends a heartbeat and applies assignment changes, each only if it is due.
@@ -226,11 +228,14 @@ impl Consumer {
     /// Sends a heartbeat if one is due, and applies the assignment changes from heartbeat responses.
     async fn receive_changes(&mut self) -> Result<(), ConsumerError> {
         self.commit_and_heartbeat().await?;
-        let Some(member) = self.member.as_mut().filter(|_| self.assigned) else { return Ok(()) };
+        let member = match &mut self.member {
+            Some(member) if self.assigned => member,
+            _ => return Ok(()),
+        };
         match member.take_change(&mut self.cluster).await? {
             Change::None => {}
             Change::Rejoin => self.revoke().await,
-            Change::Assigned(places) => self.reconcile(places).await,
+            Change::Assigned(partitions) => self.reconcile(partitions).await,
         }
         Ok(())
     }
@@ -247,6 +252,7 @@ impl Consumer {
         }
     }
 
+    /// The time of the next heartbeat or automatic commit.
     fn next_due(&self) -> Instant {
         let commit = self.last_commit + self.settings.commit_interval;
         self.member.as_ref().map_or(commit, |member| member.next_heartbeat().min(commit))
@@ -270,6 +276,7 @@ impl Consumer {
         }
     }
 
+    /// Sleeps for the retry backoff, but not beyond `end`.
     async fn pause(&self, end: Option<Instant>) {
         let pause = Instant::now() + RETRY;
         tokio::time::sleep_until(end.map_or(pause, |end| end.min(pause))).await;
@@ -293,6 +300,7 @@ impl Consumer {
             return Ok(());
         }
         self.start_fetches().await?;
+
         let wake = self.next_due().min(self.next_refresh);
         let wake = end.map_or(wake, |end| end.min(wake));
         tokio::select! {
@@ -311,7 +319,7 @@ impl Consumer {
     async fn revoke(&mut self) {
         self.commit_before_revoking().await;
         self.events.push_back(Event::Revoked(self.positions.keys().cloned().collect()));
-        self.forget();
+        self.drop_assignment();
     }
 
     /// With auto-commit, commits while the partitions are still assigned. Waits for a coordinator that is moving,
@@ -325,7 +333,7 @@ impl Consumer {
     }
 
     /// Drops all chunks and fetches: their partitions may belong to another member by now.
-    fn forget(&mut self) {
+    fn drop_assignment(&mut self) {
         self.fetches.abort_all();
         self.fetches = JoinSet::new();
         self.fetching.clear();
@@ -349,6 +357,8 @@ impl Consumer {
         }
     }
 
+    /// Makes one attempt to commit the consumed offsets: as a member, or for manually assigned
+    /// partitions.
     async fn commit_once(&mut self) -> Result<(), ClientError> {
         let cluster = &mut self.cluster;
         let consumed = &self.consumed;
@@ -386,7 +396,7 @@ impl Consumer {
             tracing::warn!("timed out leaving the consumer group");
         }
         self.member = None;
-        self.forget();
+        self.drop_assignment();
     }
 
     async fn leave(&mut self) {

@@ -30,6 +30,7 @@ const AWAY: i32 = -2;
 /// The number of retries of a commit whose epoch is out of date.
 const STALE_MAX: u32 = 5;
 
+/// The partitions of a member, by topic id.
 type Assignment = BTreeMap<Uuid, BTreeSet<PartitionId>>;
 
 /// A consumer's membership in a group with the consumer protocol (KIP-848).
@@ -69,11 +70,13 @@ impl ModernMember {
         }
     }
 
+    /// Sets the subscribed topics. If they have changed, the next heartbeat reports them.
     pub(super) fn subscribe(&mut self, topics: Vec<String>) {
         self.is_reported &= self.topics == topics;
         self.topics = topics;
     }
 
+    /// Joins the group as a new member, and returns the partitions of the first assignment.
     pub(super) async fn join(
         &mut self,
         cluster: &mut Cluster,
@@ -89,13 +92,17 @@ impl ModernMember {
                 Err(error) => return Err(error),
             }
         }
+
         self.apply_assignment(cluster).await
     }
 
+    /// Sends a heartbeat if one is due. Being fenced is not an error: [`Self::take_change`] reports
+    /// it.
     pub(super) async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if self.is_fenced || Instant::now() < self.next_heartbeat {
             return Ok(());
         }
+
         match self.send_heartbeat(cluster).await {
             Err(error) if is_fenced(&error) => self.is_fenced = true,
             Err(error) if is_transient(&error) => {
@@ -109,6 +116,7 @@ impl ModernMember {
         Ok(())
     }
 
+    /// Returns what the consumer must do after the latest heartbeats. Applies a new assignment.
     pub(super) async fn take_change(
         &mut self,
         cluster: &mut Cluster,
@@ -136,20 +144,21 @@ impl ModernMember {
         self.next_heartbeat
     }
 
+    /// Commits `positions`. Retries up to [`STALE_MAX`] times if the member's epoch is out of date.
     pub(super) async fn commit(
         &mut self,
         cluster: &mut Cluster,
         positions: &Positions,
     ) -> Result<(), ClientError> {
-        let mut tries = 0;
+        let mut retries = 0;
         loop {
             match offsets::commit_positions(cluster, &self.group, &self.committer, positions).await
             {
                 Err(error)
-                    if error.code() == Some(ErrorCode::StaleMemberEpoch) && tries < STALE_MAX =>
+                    if error.code() == Some(ErrorCode::StaleMemberEpoch) && retries < STALE_MAX =>
                 {
                     // A heartbeat fetches the current member epoch for the retry of the commit.
-                    tries += 1;
+                    retries += 1;
                     self.send_heartbeat(cluster).await?;
                 }
                 other => return other,
@@ -157,6 +166,7 @@ impl ModernMember {
         }
     }
 
+    /// Tells the coordinator that the member leaves. A failure is only logged.
     pub(super) async fn leave(&self, cluster: &mut Cluster) {
         let epoch = if self.instance.is_some() { AWAY } else { LEAVING };
         let request = ConsumerGroupHeartbeatRequest {
@@ -166,6 +176,7 @@ impl ModernMember {
             instance_id: self.instance.clone(),
             ..Default::default()
         };
+
         let Ok(connection) = cluster.group_coordinator(&self.group).await else { return };
         if let Err(error) = connection.ask(&request).await {
             tracing::debug!(%error, "the coordinator did not confirm that the member has left the group");
@@ -181,8 +192,10 @@ impl ModernMember {
         self.is_reported = false;
     }
 
-    /// Applies the new assignment, without topics that metadata does not name yet. The next heartbeat reports that they
-    /// are missing, and the coordinator assigns them again.
+    /// Applies the new assignment, and returns its partitions.
+    ///
+    /// Leaves out the topics whose ids are not in the metadata yet. The next heartbeat reports that
+    /// they are missing, and the coordinator assigns them again.
     async fn apply_assignment(
         &mut self,
         cluster: &mut Cluster,
@@ -194,19 +207,25 @@ impl ModernMember {
         if !target.keys().all(|id| is_known(id, cluster)) {
             cluster.metadata(Some(&self.topics), false).await?;
         }
-        let count = target.len();
+
+        let assigned_topics = target.len();
         self.owned = target;
         self.owned.retain(|id, _| is_known(id, cluster));
         self.target = None;
+
+        // Report a complete assignment at once. Otherwise give the metadata time to catch up.
         self.is_reported = false;
-        let is_whole = self.owned.len() == count;
-        self.next_heartbeat = Instant::now() + if is_whole { Duration::ZERO } else { RETRY };
-        let names = self.topics.iter().filter_map(|topic| Some((topic, cluster.topic_id(topic)?)));
-        let places = names.flat_map(|(topic, id)| {
-            let partitions = self.owned.get(&id).into_iter().flatten();
-            partitions.map(move |partition| TopicPartition::new(topic.clone(), *partition))
-        });
-        Ok(places.collect())
+        let is_complete = self.owned.len() == assigned_topics;
+        self.next_heartbeat = Instant::now() + if is_complete { Duration::ZERO } else { RETRY };
+
+        let mut partitions = Vec::new();
+        for topic in &self.topics {
+            let Some(id) = cluster.topic_id(topic) else { continue };
+            for &partition in self.owned.get(&id).into_iter().flatten() {
+                partitions.push(TopicPartition::new(topic.clone(), partition));
+            }
+        }
+        Ok(partitions)
     }
 
     /// Sends one heartbeat, with everything that the coordinator does not know yet.
@@ -215,49 +234,62 @@ impl ModernMember {
         let version = connection
             .version_of::<ConsumerGroupHeartbeatRequest>()
             .map_err(|_| not_supported())?;
-        let answer = connection.send(&self.request(version), version).await?;
-        ClientError::check(answer.error_code, answer.error_message.clone())?;
-        self.learn(answer);
+        let response = connection.send(&self.request(version), version).await?;
+        ClientError::check(response.error_code, response.error_message.clone())?;
+        self.handle_response(response);
         Ok(())
     }
 
+    /// Builds a heartbeat. It is full, with the member's topics and partitions, only when the
+    /// member joins or the coordinator may not know them. Otherwise these fields are null for
+    /// "unchanged".
     fn request(&self, version: i16) -> ConsumerGroupHeartbeatRequest {
-        let joins = self.committer.generation_id == JOINING;
-        let tells = joins || !self.is_reported;
+        let is_joining = self.committer.generation_id == JOINING;
+        let is_full = is_joining || !self.is_reported;
         let owned = self.owned.iter().map(|(id, partitions)| TopicPartitions {
             topic_id: *id,
             partitions: partitions.iter().copied().collect(),
             ..Default::default()
         });
+
         // In version 0 the coordinator chooses the member id.
-        let is_nameless = joins && version == 0;
-        let member_id = self.committer.member_id.clone();
+        let member_id = if is_joining && version == 0 {
+            String::new()
+        } else {
+            self.committer.member_id.clone()
+        };
         ConsumerGroupHeartbeatRequest {
             group_id: self.group.clone(),
-            member_id: if is_nameless { String::new() } else { member_id },
+            member_id,
             member_epoch: self.committer.generation_id,
             instance_id: self.instance.clone(),
-            rebalance_timeout_ms: if tells { self.rebalance_timeout_ms } else { -1 },
-            subscribed_topic_names: tells.then(|| self.topics.clone()),
-            server_assignor: self.assignor.clone().filter(|_| joins),
-            topic_partitions: tells.then(|| owned.collect()),
+            rebalance_timeout_ms: if is_full { self.rebalance_timeout_ms } else { -1 },
+            subscribed_topic_names: is_full.then(|| self.topics.clone()),
+            server_assignor: if is_joining { self.assignor.clone() } else { None },
+            topic_partitions: is_full.then(|| owned.collect()),
             ..Default::default()
         }
     }
 
-    fn learn(&mut self, answer: ConsumerGroupHeartbeatResponse) {
-        if let Some(member_id) = answer.member_id {
+    /// Stores the member id, epoch and assignment of a successful heartbeat, and schedules the
+    /// next.
+    fn handle_response(&mut self, response: ConsumerGroupHeartbeatResponse) {
+        if let Some(member_id) = response.member_id {
             self.committer.member_id = member_id;
         }
-        self.committer.generation_id = answer.member_epoch;
+        self.committer.generation_id = response.member_epoch;
         self.is_reported = true;
-        let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0);
+
+        let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         self.next_heartbeat = Instant::now() + Duration::from_millis(interval);
-        if let Some(assignment) = answer.assignment {
-            let topics = assignment.topic_partitions.into_iter();
-            let target =
-                topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
-            self.target = Some(target.collect_map());
+
+        if let Some(assignment) = response.assignment {
+            let target = assignment
+                .topic_partitions
+                .into_iter()
+                .map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()))
+                .collect_map();
+            self.target = Some(target);
         }
     }
 }
@@ -304,7 +336,7 @@ mod tests {
             (Some(vec![]), Some("range".into()))
         );
         assert!(!first.member_id.is_empty() && member.request(0).member_id.is_empty());
-        member.learn(ConsumerGroupHeartbeatResponse {
+        member.handle_response(ConsumerGroupHeartbeatResponse {
             member_epoch: 7,
             heartbeat_interval_ms: 5_000,
             ..Default::default()
@@ -320,7 +352,7 @@ mod tests {
         let mut member = member();
         let partitions =
             TopicPartitions { topic_id: Uuid::ONE, partitions: vec![1, 0], ..Default::default() };
-        member.learn(ConsumerGroupHeartbeatResponse {
+        member.handle_response(ConsumerGroupHeartbeatResponse {
             member_epoch: 1,
             assignment: Some(Assigned { topic_partitions: vec![partitions], ..Default::default() }),
             ..Default::default()

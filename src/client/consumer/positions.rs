@@ -35,111 +35,128 @@ impl From<Start> for Position {
 
 impl Consumer {
     /// Seeks a partition to `start`. Returns false if the partition is not assigned.
-    pub fn seek_to(&mut self, place: &TopicPartition, start: Start) -> bool {
-        if !self.positions.contains_key(place) {
+    pub fn seek_to(&mut self, partition: &TopicPartition, start: Start) -> bool {
+        if !self.positions.contains_key(partition) {
             return false;
         }
-        self.buffer.retain(|chunk| chunk.place != *place);
+        self.buffer.retain(|chunk| chunk.place != *partition);
         self.buffered_bytes = self.buffer.iter().map(Chunk::size).sum();
-        self.seek(place.clone(), start.into());
+        self.seek(partition.clone(), start.into());
         true
     }
 
-    /// Adds partitions that were just assigned.
-    pub(super) fn begin(&mut self, places: &[TopicPartition]) {
+    /// Starts tracking partitions that were just assigned, at their initial position.
+    pub(super) fn add_partitions(&mut self, partitions: &[TopicPartition]) {
         let position = match self.settings.subject {
             Subject::Partition(_, _, start) | Subject::Whole(_, start) => start.into(),
             _ => Position::Committed,
         };
-        self.positions.extend(places.iter().map(|place| (place.clone(), position)));
+        self.positions.extend(partitions.iter().map(|partition| (partition.clone(), position)));
     }
 
     /// Moves a partition's position without reading. Auto-commit stores the new offset even if no record follows:
     /// otherwise the group would reset to the end again and skip the records written in between.
-    pub(super) fn seek(&mut self, place: TopicPartition, position: Position) {
+    pub(super) fn seek(&mut self, partition: TopicPartition, position: Position) {
         match position {
             Position::At(offset, epoch) if self.settings.auto_commit => {
-                self.consumed.insert(place.clone(), (offset, epoch))
+                self.consumed.insert(partition.clone(), (offset, epoch))
             }
-            _ => self.consumed.remove(&place),
+            _ => self.consumed.remove(&partition),
         };
-        self.positions.insert(place, position);
+        self.positions.insert(partition, position);
     }
 
-    /// Asks for the offsets of positions that have none yet.
+    /// Looks up the offset of each position that has none yet: first the group's committed offsets,
+    /// then the timestamps. A partition whose leader fails for a moment stays unresolved.
     pub(super) async fn find_positions(&mut self) -> Result<(), ConsumerError> {
         self.find_committed().await?;
+
         // One request for each leader: a lost leader must not delay the others.
-        let mut times: BTreeMap<Option<NodeId>, BTreeMap<TopicPartition, Millis>> = BTreeMap::new();
-        for (place, position) in &self.positions {
+        let mut times_by_leader: BTreeMap<Option<NodeId>, BTreeMap<TopicPartition, Millis>> =
+            BTreeMap::new();
+        for (partition, position) in &self.positions {
             if let Position::Time(time) = position {
-                let leader = self.cluster.leader(&place.topic, place.partition);
-                times.entry(leader).or_default().insert(place.clone(), *time);
+                let leader = self.cluster.leader(&partition.topic, partition.partition);
+                times_by_leader.entry(leader).or_default().insert(partition.clone(), *time);
             }
         }
+
         let isolation = i8::from(self.settings.committed_only);
-        for times in times.into_values() {
-            match list_offsets(&mut self.cluster, &times, isolation).await {
-                Ok(found) => {
-                    for (place, offset) in found {
-                        match offset {
-                            // No record is as recent as the requested timestamp: start at the end of the log.
-                            Ok(..0) => self.seek(place, Position::Time(LATEST)),
-                            Ok(offset) => self.seek(place, Position::At(offset, -1)),
-                            Err(error) => self.skip([&place], error)?,
-                        }
-                    }
+        for times in times_by_leader.into_values() {
+            let offsets = match list_offsets(&mut self.cluster, &times, isolation).await {
+                Ok(offsets) => offsets,
+                Err(error) => {
+                    self.skip_until_refresh(times.keys(), error)?;
+                    continue;
                 }
-                Err(error) => self.skip(times.keys(), error)?,
+            };
+            for (partition, offset) in offsets {
+                match offset {
+                    // No record is as recent as the requested timestamp: start at the end of the log.
+                    Ok(..0) => self.seek(partition, Position::Time(LATEST)),
+                    Ok(offset) => self.seek(partition, Position::At(offset, -1)),
+                    Err(error) => self.skip_until_refresh([&partition], error)?,
+                }
             }
         }
         Ok(())
     }
 
+    /// Replaces each [`Position::Committed`] with the group's committed offset, or with the
+    /// timestamp of `auto.offset.reset` if there is none.
     async fn find_committed(&mut self) -> Result<(), ConsumerError> {
-        let open: Vec<_> = self
+        let unresolved: Vec<_> = self
             .positions
             .iter()
             .filter(|(_, position)| **position == Position::Committed)
-            .map(|(place, _)| place.clone())
+            .map(|(partition, _)| partition.clone())
             .collect();
-        if open.is_empty() {
+        if unresolved.is_empty() {
             return Ok(());
         }
-        let found = match &self.settings.group {
-            Some(group) => stable_committed(&mut self.cluster, group, &open).await?,
+
+        let committed_offsets = match &self.settings.group {
+            Some(group) => stable_committed(&mut self.cluster, group, &unresolved).await?,
             None => BTreeMap::new(),
         };
-        for place in open {
-            let position = match found.get(&place) {
+        for partition in unresolved {
+            let position = match committed_offsets.get(&partition) {
                 Some(committed) => Position::At(committed.offset, committed.leader_epoch),
-                None => Position::Time(self.reset_of(&place)?),
+                None => Position::Time(self.reset_timestamp(&partition)?),
             };
-            self.seek(place, position);
+            self.seek(partition, position);
         }
         Ok(())
     }
 
     /// The ListOffsets timestamp for the `auto.offset.reset` policy.
-    pub(super) fn reset_of(&self, place: &TopicPartition) -> Result<Millis, ConsumerError> {
+    pub(super) fn reset_timestamp(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Millis, ConsumerError> {
         let time = self.settings.reset.map(|reset| reset.time(Clock::System.now()));
-        time.ok_or_else(|| ConsumerError::NoOffset(place.clone()))
+        time.ok_or_else(|| ConsumerError::NoOffset(partition.clone()))
     }
 
-    /// Skips partitions until fresh metadata names their leaders, if `error` is transient.
-    pub(super) fn skip<'a>(
+    /// Skips `partitions` until fresh metadata names their leaders. Returns `error` unless it is
+    /// transient.
+    pub(super) fn skip_until_refresh<'a>(
         &mut self,
-        places: impl IntoIterator<Item = &'a TopicPartition>,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
         error: ClientError,
     ) -> Result<(), ConsumerError> {
         // The leader may have left the cluster since metadata named it.
-        let may_pass = [ErrorCode::BrokerNotAvailable, ErrorCode::UnknownServerError];
-        if !is_transient(&error) && !error.code().is_some_and(|code| may_pass.contains(&code)) {
+        let leader_may_be_gone = matches!(
+            error.code(),
+            Some(ErrorCode::BrokerNotAvailable | ErrorCode::UnknownServerError)
+        );
+        if !is_transient(&error) && !leader_may_be_gone {
             return Err(error.into());
         }
+
         tracing::debug!(%error, "skipping partitions until the next metadata refresh");
-        for place in places {
-            self.cluster.forget_leader(place);
+        for partition in partitions {
+            self.cluster.forget_leader(partition);
         }
         self.next_refresh = self.next_refresh.min(Instant::now() + RETRY);
         Ok(())

@@ -25,16 +25,18 @@ pub(super) struct Found {
     partitions: Vec<TopicPartition>,
 }
 
-/// The topics whose names match the pattern `text`. The partitions in `all` must be sorted.
-fn matching(text: &str, all: &[TopicPartition]) -> Result<Found, ConsumerError> {
-    let invalid = || ConsumerError::Pattern(format!("{text} is an invalid regex."));
-    let pattern = Pattern::new(text).ok_or_else(invalid)?;
+/// Selects the topics whose names match the pattern `text`. `candidates` must be sorted.
+fn match_topics(text: &str, candidates: &[TopicPartition]) -> Result<Found, ConsumerError> {
+    let pattern = Pattern::new(text)
+        .ok_or_else(|| ConsumerError::Pattern(format!("{text} is an invalid regex.")))?;
+
     let mut found = Found::default();
-    for partitions in all.chunk_by(|one, other| one.topic == other.topic) {
+    for partitions in candidates.chunk_by(|left, right| left.topic == right.topic) {
         let topic = &partitions[0].topic;
-        let slow =
-            || ConsumerError::Pattern(format!("{text} takes too long to match the topic {topic}."));
-        if pattern.matches(topic).ok_or_else(slow)? {
+        let is_match = pattern.matches(topic).ok_or_else(|| {
+            ConsumerError::Pattern(format!("{text} takes too long to match the topic {topic}."))
+        })?;
+        if is_match {
             found.topics.push(topic.clone());
             found.partitions.extend_from_slice(partitions);
         }
@@ -46,22 +48,25 @@ impl Consumer {
     /// Joins the group, if there is one, and starts reading the assigned partitions.
     pub(super) async fn assign(&mut self) -> Result<(), ConsumerError> {
         self.found = self.find_partitions().await?;
+
+        // A consumer that names its own partitions does not join, even if it has a group.
         let settings = &self.settings;
         let subscribes = matches!(
             settings.subject,
             Subject::Topic(_) | Subject::Topics(_) | Subject::Include(_)
         );
-        let places = match settings.group.as_ref().filter(|_| subscribes) {
-            Some(group) => {
+        let partitions = match &settings.group {
+            Some(group) if subscribes => {
                 let member = self.member.get_or_insert_with(|| Member::new(group, settings));
                 member.subscribe(self.found.topics.clone());
                 member.join(&mut self.cluster).await?
             }
-            None => self.found.partitions.clone(),
+            _ => self.found.partitions.clone(),
         };
-        self.begin(&places);
+
+        self.add_partitions(&partitions);
         if self.member.is_some() {
-            self.events.push_back(Event::Assigned(places));
+            self.events.push_back(Event::Assigned(partitions));
         }
         self.assigned = true;
         Ok(())
@@ -72,6 +77,7 @@ impl Consumer {
         if Instant::now() < self.next_refresh {
             return Ok(());
         }
+
         let found = self.find_partitions().await?;
         match &mut self.member {
             Some(member) if found != self.found => {
@@ -91,52 +97,60 @@ impl Consumer {
         Ok(())
     }
 
+    /// Fetches the metadata of the consumer's topics, and returns the topics and partitions to
+    /// read. Schedules the next refresh, which comes early if a topic or a leader is missing.
     async fn find_partitions(&mut self) -> Result<Found, ConsumerError> {
         let found = match self.settings.subject.clone() {
             Subject::Partition(topic, partition, _) => {
-                self.partitions_of(Some(vec![topic.clone()])).await?;
+                self.fetch_partitions(Some(vec![topic.clone()])).await?;
                 let partitions = vec![TopicPartition::new(topic.clone(), partition)];
                 Found { topics: vec![topic], partitions }
             }
             Subject::Topic(topic) | Subject::Whole(topic, _) => {
                 let topics = vec![topic];
-                Found { partitions: self.partitions_of(Some(topics.clone())).await?, topics }
+                Found { partitions: self.fetch_partitions(Some(topics.clone())).await?, topics }
             }
             Subject::Topics(topics) => {
-                Found { partitions: self.partitions_of(Some(topics.clone())).await?, topics }
+                Found { partitions: self.fetch_partitions(Some(topics.clone())).await?, topics }
             }
             Subject::Partitions(partitions) => {
-                let topics: BTreeSet<_> = partitions.iter().map(|p| p.topic.clone()).collect();
+                let topics: BTreeSet<_> =
+                    partitions.iter().map(|partition| partition.topic.clone()).collect();
                 let topics = Vec::from_iter(topics);
-                self.partitions_of(Some(topics.clone())).await?;
+                self.fetch_partitions(Some(topics.clone())).await?;
                 Found { topics, partitions }
             }
             Subject::Include(text) => {
-                let all = self.partitions_of(None).await?;
+                let candidates = self.fetch_partitions(None).await?;
                 // Match on a blocking thread: a pattern may be slow, and HTTP consumers share a thread.
-                let failed =
-                    |_| ConsumerError::Pattern("The pattern cannot be matched.".to_owned());
-                spawn_blocking(move || matching(&text, &all)).await.map_err(failed)??
+                spawn_blocking(move || match_topics(&text, &candidates)).await.map_err(|_| {
+                    ConsumerError::Pattern("The pattern cannot be matched.".to_owned())
+                })??
             }
         };
-        let leads = |place: &TopicPartition| self.cluster.leader(&place.topic, place.partition);
-        let is_missing = found.partitions.is_empty() && !found.topics.is_empty();
-        let is_whole = !is_missing && found.partitions.iter().all(|place| leads(place).is_some());
-        let age = if is_whole { self.settings.metadata_max_age } else { INCOMPLETE_REFRESH };
+
+        let lacks_partitions = found.partitions.is_empty() && !found.topics.is_empty();
+        let is_complete = !lacks_partitions
+            && found.partitions.iter().all(|partition| {
+                self.cluster.leader(&partition.topic, partition.partition).is_some()
+            });
+        let age = if is_complete { self.settings.metadata_max_age } else { INCOMPLETE_REFRESH };
         self.next_refresh = Instant::now() + age.min(self.settings.metadata_max_age);
         Ok(found)
     }
 
-    /// The existing partitions of these topics, or of all topics, sorted. `exclude.internal.topics` decides whether
-    /// "all" includes internal topics.
-    async fn partitions_of(
+    /// Returns the existing partitions of `topics`, sorted. `None` stands for all topics, without
+    /// the internal ones if `exclude.internal.topics` is set.
+    async fn fetch_partitions(
         &mut self,
         topics: Option<Vec<String>>,
     ) -> Result<Vec<TopicPartition>, ConsumerError> {
         let allow_creation = self.settings.allow_auto_create_topics;
-        let answer = self.cluster.metadata(topics.as_deref(), allow_creation).await?;
-        let mut places = Vec::new();
-        for topic in answer.topics {
+        let response = self.cluster.metadata(topics.as_deref(), allow_creation).await?;
+
+        let excludes_internal = topics.is_none() && self.settings.exclude_internal_topics;
+        let mut partitions = Vec::new();
+        for topic in response.topics {
             let name = topic.name.unwrap_or_default();
             match ErrorCode::from_code(topic.error_code) {
                 Some(ErrorCode::InvalidTopicException) => {
@@ -145,18 +159,17 @@ impl Consumer {
                 Some(code) if code.is_error() && !code.is_retriable() => {
                     return Err(ClientError::Api(code.into()).into());
                 }
-                _ if topics.is_none()
-                    && topic.is_internal
-                    && self.settings.exclude_internal_topics =>
-                {
-                    continue;
-                }
                 _ => {}
             }
-            let partitions = topic.partitions.into_iter();
-            places.extend(partitions.map(|p| TopicPartition::new(name.clone(), p.partition_index)));
+            if topic.is_internal && excludes_internal {
+                continue;
+            }
+            for partition in topic.partitions {
+                partitions.push(TopicPartition::new(name.clone(), partition.partition_index));
+            }
         }
-        places.sort_unstable();
-        Ok(places)
+
+        partitions.sort_unstable();
+        Ok(partitions)
     }
 }

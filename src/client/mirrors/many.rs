@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Action, Start, change_of, question, start_of};
+use super::{
+    Action, Start, change_resource, describe_resource_request, empty_response, start_resource,
+};
 use crate::admin::settings::{Scope, alter_request, describe_request};
 use crate::{ClientError, Cluster, Connection};
 use vltava_protocol::collect::CollectMap;
@@ -22,14 +24,14 @@ pub type Results<T = ()> = BTreeMap<String, Result<T, ClientError>>;
 
 /// [`super::change`] for many topics.
 pub async fn change(cluster: &mut Cluster, topics: &[String], action: Action) -> Results {
-    send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX, false)
-        .await
+    let resources = topics.iter().map(|topic| change_resource(topic, action));
+    send(cluster, resources.collect(), TOPICS_MAX, false).await
 }
 
 /// The results that [`change`] would have. Nothing changes.
 pub async fn rehearse(cluster: &mut Cluster, topics: &[String], action: Action) -> Results {
-    send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX, true)
-        .await
+    let resources = topics.iter().map(|topic| change_resource(topic, action));
+    send(cluster, resources.collect(), TOPICS_MAX, true).await
 }
 
 /// [`super::start`] for many topics, without a preview. A partition that would lose records fails, unless
@@ -40,7 +42,7 @@ pub async fn start(
     topics: &[String],
     options: Start,
 ) -> Results {
-    let resources = topics.iter().map(|topic| start_of(link, topic, options));
+    let resources = topics.iter().map(|topic| start_resource(link, topic, options));
     send(cluster, resources.collect(), STARTS_MAX, false).await
 }
 
@@ -50,37 +52,48 @@ pub async fn preview(
     link: &str,
     topics: &[String],
 ) -> Result<Results<BTreeMap<PartitionId, Loss>>, ClientError> {
-    let mut found = Results::<BTreeMap<PartitionId, Option<Loss>>>::new();
+    // A partition's loss is `None` until its leader has reported it. A topic keeps its first error.
+    let mut results = Results::<BTreeMap<PartitionId, Option<Loss>>>::new();
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
-        for some in topics.chunks(STARTS_MAX) {
-            for (topic, result) in some.iter().zip(previews_of(&connection, link, some).await?) {
-                let known = found.entry(topic.clone()).or_insert_with(|| Ok(BTreeMap::new()));
-                if let Ok(losses) = known
-                    && let Err(error) = add_losses(losses, result)
+        for chunk in topics.chunks(STARTS_MAX) {
+            let previews = request_previews(&connection, link, chunk).await?;
+            for (topic, preview) in chunk.iter().zip(previews) {
+                let result = results.entry(topic.clone()).or_insert_with(|| Ok(BTreeMap::new()));
+                if let Ok(losses) = result
+                    && let Err(error) = add_losses(losses, preview)
                 {
-                    *known = Err(error);
+                    *result = Err(error);
                 }
             }
         }
     }
-    let whole = |topic: &str, losses: BTreeMap<PartitionId, Option<Loss>>| {
-        let answered = |(partition, loss): (PartitionId, Option<Loss>)| {
-            let text = || Some(format!("The leader of {topic}-{partition} does not answer."));
-            let unknown = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), text());
-            Ok((partition, loss.ok_or_else(unknown)?))
-        };
-        losses.into_iter().map(answered).collect()
-    };
-    let all = found.into_iter().map(|(topic, losses)| {
-        let losses = losses.and_then(|losses| whole(&topic, losses));
+
+    let complete = results.into_iter().map(|(topic, losses)| {
+        let losses = losses.and_then(|losses| require_all_leaders(&topic, losses));
         (topic, losses)
     });
-    Ok(all.collect_map())
+    Ok(complete.collect_map())
+}
+
+/// Returns the loss of each partition of `topic`. Fails if the leader of one has not reported.
+fn require_all_leaders(
+    topic: &str,
+    losses: BTreeMap<PartitionId, Option<Loss>>,
+) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
+    let mut reported = BTreeMap::new();
+    for (partition, loss) in losses {
+        let Some(loss) = loss else {
+            let text = format!("The leader of {topic}-{partition} does not answer.");
+            return Err(ClientError::api(ErrorCode::LeaderNotAvailable.code(), Some(text)));
+        };
+        reported.insert(partition, loss);
+    }
+    Ok(reported)
 }
 
 /// Requests a preview for each of `topics`, and returns the results in the same order.
-async fn previews_of(
+async fn request_previews(
     connection: &Connection,
     link: &str,
     topics: &[String],
@@ -88,32 +101,42 @@ async fn previews_of(
     let name = |topic: &String| format!("{link}:{topic}");
     let request = describe_request(PREVIEW, topics.iter().map(name), Scope::All);
     let mut results = connection.ask(&request).await?.results;
+
+    // The broker may demand a separate request for each topic.
     if results.iter().any(|result| result.error_message.as_deref() == Some(ASK_ALONE)) {
         results.clear();
         for topic in topics {
-            results.extend(connection.ask(&question(PREVIEW, &name(topic))).await?.results);
+            results.extend(
+                connection.ask(&describe_resource_request(PREVIEW, &name(topic))).await?.results,
+            );
         }
     }
-    if results.len() == topics.len() { Ok(results) } else { Err(super::empty()) }
+
+    if results.len() == topics.len() { Ok(results) } else { Err(empty_response()) }
 }
 
+/// Merges one broker's preview of a topic into `losses`, and keeps the largest loss of each
+/// partition.
 fn add_losses(
     losses: &mut BTreeMap<PartitionId, Option<Loss>>,
     result: DescribeConfigsResult,
 ) -> Result<(), ClientError> {
     ClientError::check(result.error_code, result.error_message)?;
+
     // The entry with a partition's total of truncated offsets comes first, then the entries that break it down.
     for entry in result.configs {
         if let Ok(partition) = entry.name.trim_end_matches(":parts").parse() {
-            let known = losses.entry(partition).or_default();
-            let told = entry.value.unwrap_or_default();
-            *known = known.iter().copied().chain(Loss::decode(&told)).max_by_key(|it| it.total());
+            let loss = losses.entry(partition).or_default();
+            let text = entry.value.unwrap_or_default();
+            *loss = loss.iter().copied().chain(Loss::decode(&text)).max_by_key(|loss| loss.total());
         }
     }
     Ok(())
 }
 
-/// Sends a change for each topic, at most `size` in one request.
+/// Sends the changes in `waiting`, at most `size` in one request, and returns each topic's result.
+///
+/// A change that the broker refuses to take together with others is queued again.
 pub async fn send(
     cluster: &mut Cluster,
     mut waiting: VecDeque<AlterConfigsResource>,
@@ -123,23 +146,30 @@ pub async fn send(
     let mut results = Results::new();
     while !waiting.is_empty() {
         let resources: Vec<_> = waiting.drain(..size.min(waiting.len())).collect();
-        let count = resources.len();
-        let left = waiting.len();
+        let sent = resources.len();
+        let unsent = waiting.len();
         let mut request = alter_request(resources);
         request.validate_only = validate_only;
+
+        // `failure` is the error of each topic that gets no response of its own.
         let (responses, failure) = match cluster.ask(&request).await {
-            Ok(answer) => (answer.responses, super::empty()),
+            Ok(response) => (response.responses, empty_response()),
             Err(error) => (Vec::new(), error),
         };
-        let mut answers: BTreeMap<_, _> =
-            responses.into_iter().map(|one| (one.resource_name.clone(), one)).collect_map();
+        let mut responses: BTreeMap<_, _> = responses
+            .into_iter()
+            .map(|response| (response.resource_name.clone(), response))
+            .collect_map();
+
         for resource in request.resources {
-            let result = match answers.remove(&resource.resource_name) {
-                Some(one) if count > 1 && one.error_message.as_deref() == Some(SEND_ALONE) => {
+            let result = match responses.remove(&resource.resource_name) {
+                Some(response)
+                    if sent > 1 && response.error_message.as_deref() == Some(SEND_ALONE) =>
+                {
                     waiting.push_back(resource);
                     continue;
                 }
-                Some(one) => ClientError::check(one.error_code, one.error_message),
+                Some(response) => ClientError::check(response.error_code, response.error_message),
                 None => {
                     let code = failure.code().unwrap_or(ErrorCode::UnknownServerError);
                     Err(ClientError::api(code.code(), Some(failure.to_string())))
@@ -147,7 +177,9 @@ pub async fn send(
             };
             results.insert(resource.resource_name, result);
         }
-        if waiting.len() == left + count {
+
+        // Every change came back, as from an earlier release: send the rest one by one.
+        if waiting.len() == unsent + sent {
             size = 1;
         }
     }

@@ -56,11 +56,12 @@ pub async fn send(
 ) -> Result<(), ClientError> {
     require_vltava(cluster).await?;
     let request = alter_request(vec![resource]);
-    let response = cluster.ask(&request).await?.responses.into_iter().next();
-    let response = response.ok_or_else(empty)?;
+    let response =
+        cluster.ask(&request).await?.responses.into_iter().next().ok_or_else(empty_response)?;
     ClientError::check(response.error_code, response.error_message)
 }
 
+/// Fails unless the brokers are Vltava's.
 async fn require_vltava(cluster: &mut Cluster) -> Result<(), ClientError> {
     let connection = cluster.any().await?;
     if crate::identity::is_vltava(&connection).await? {
@@ -70,7 +71,7 @@ async fn require_vltava(cluster: &mut Cluster) -> Result<(), ClientError> {
     }
 }
 
-fn empty() -> ClientError {
+fn empty_response() -> ClientError {
     ClientError::Protocol("The response is empty.".to_owned())
 }
 
@@ -112,7 +113,8 @@ pub async fn start(
             return Err(ClientError::api(ErrorCode::PolicyViolation.code(), Some(text)));
         }
     }
-    send(cluster, start_of(link, topic, options)).await
+
+    send(cluster, start_resource(link, topic, options)).await
 }
 
 /// Starts mirroring the source's topic `source` into a new topic with another name than the link would choose.
@@ -122,12 +124,13 @@ pub async fn start_as(
     [source, topic]: [&str; 2],
     options: Start,
 ) -> Result<(), ClientError> {
-    let mut start = start_of(link, topic, options);
+    let mut start = start_resource(link, topic, options);
     start.configs.push(operation(SOURCE_NAME, Some(source.to_owned()), false));
     send(cluster, start).await
 }
 
-fn start_of(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
+/// Builds the config resource that asks to start mirroring `topic` through `link`.
+fn start_resource(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
     let factor = options.replication_factor.unwrap_or(-1).to_string();
     let entries = [
         ("link", Some(link.to_owned())),
@@ -139,10 +142,11 @@ fn start_of(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
 
 /// Requests a change. A stop continues after the response: [`describe`] tells when it is finished.
 pub async fn change(cluster: &mut Cluster, topic: &str, action: Action) -> Result<(), ClientError> {
-    send(cluster, change_of(topic, action)).await
+    send(cluster, change_resource(topic, action)).await
 }
 
-fn change_of(topic: &str, action: Action) -> AlterConfigsResource {
+/// Builds the config resource that asks to apply `action` to the mirror of `topic`.
+fn change_resource(topic: &str, action: Action) -> AlterConfigsResource {
     let name = match action {
         Action::Pause => "pause",
         Action::Resume => "resume",
@@ -155,21 +159,28 @@ fn change_of(topic: &str, action: Action) -> AlterConfigsResource {
     resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate)), (FENCE, Some(fence))])
 }
 
-fn question(resource_type: i8, name: &str) -> DescribeConfigsRequest {
+fn describe_resource_request(resource_type: i8, name: &str) -> DescribeConfigsRequest {
     describe_request(resource_type, [name], Scope::All)
 }
 
-fn entries(response: DescribeConfigsResponse) -> Result<Vec<(String, String)>, ClientError> {
-    let result = response.results.into_iter().next().ok_or_else(empty)?;
+/// Returns the name and value of each entry of the one resource that `response` describes.
+fn parse_entries(response: DescribeConfigsResponse) -> Result<Vec<(String, String)>, ClientError> {
+    let result = response.results.into_iter().next().ok_or_else(empty_response)?;
     ClientError::check(result.error_code, result.error_message)?;
-    Ok(result.configs.into_iter().map(|one| (one.name, one.value.unwrap_or_default())).collect())
+    Ok(result
+        .configs
+        .into_iter()
+        .map(|entry| (entry.name, entry.value.unwrap_or_default()))
+        .collect())
 }
 
 /// All links, in the order of their names.
 pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
     require_vltava(cluster).await?;
+
+    // Each entry is one setting, named `link:key`.
     let mut links: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
-    for (name, value) in entries(cluster.ask(&question(LINK, "")).await?)? {
+    for (name, value) in parse_entries(cluster.ask(&describe_resource_request(LINK, "")).await?)? {
         if let Some((link, key)) = name.split_once(':') {
             links.entry(link.to_owned()).or_default().insert(key.to_owned(), value);
         }
@@ -180,20 +191,24 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
 /// The outcome of a mirror link's latest metadata sync, for each kind of metadata.
 pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStatus, ClientError> {
     require_vltava(cluster).await?;
-    let request = question(REPORT, link);
-    let mut all = entries(cluster.ask(&request).await?)?;
+    let request = describe_resource_request(REPORT, link);
+    let mut entries = parse_entries(cluster.ask(&request).await?)?;
+
     // Ask every broker: a link's metadata sync moves to another broker when brokers join or leave.
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
-        all.extend(connection.ask(&request).await.and_then(entries).unwrap_or_default());
+        entries.extend(connection.ask(&request).await.and_then(parse_entries).unwrap_or_default());
     }
+
     let mut status = SyncStatus::default();
-    for (name, text) in all {
+    for (name, text) in entries {
         let part = Part::ALL.into_iter().find(|part| part.name() == name);
         if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
-            // Each broker makes its own offers, so the success of one must not hide the failure of another.
-            let rank = |it: &Outcome| (part == Part::Offers && it.problem.is_some(), it.at);
-            if status.parts.get(&part).is_none_or(|known| rank(known) < rank(&outcome)) {
+            // The latest outcome wins. But each broker makes its own offers, so the success of one
+            // must not hide the failure of another.
+            let rank =
+                |outcome: &Outcome| (part == Part::Offers && outcome.problem.is_some(), outcome.at);
+            if status.parts.get(&part).is_none_or(|current| rank(current) < rank(&outcome)) {
                 status.parts.insert(part, outcome);
             }
         } else if name == "owner" {
@@ -203,37 +218,43 @@ pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStat
     Ok(status)
 }
 
-/// The name with which a link logs in at its source; none unless it does so with a password.
+/// Returns the user with which a link logs in at its source. `None` unless it uses a password.
 pub async fn source_user(cluster: &mut Cluster, link: &str) -> Result<Option<String>, ClientError> {
-    let all = entries(cluster.ask(&question(REPORT, link)).await?)?;
-    Ok(all.into_iter().find(|(name, _)| name == SOURCE_USER).map(|(_, user)| user))
+    let entries = parse_entries(cluster.ask(&describe_resource_request(REPORT, link)).await?)?;
+    Ok(entries.into_iter().find(|(name, _)| name == SOURCE_USER).map(|(_, user)| user))
 }
 
 /// Parses topics from entries. A topic's entry has its name, and is followed by those of its partitions,
 /// `topic:number`.
-fn topics_in(entries: Vec<(String, String)>) -> Vec<Described> {
+fn parse_topics(entries: Vec<(String, String)>) -> Vec<Described> {
     let mut topics: Vec<Described> = Vec::new();
     for (name, text) in entries {
         let Some((topic, number)) = name.split_once(':') else {
-            let described = |mirror| Described { topic: name, mirror, partitions: Vec::new() };
-            topics.extend(Mirror::decode(&text).map(described));
+            if let Some(mirror) = Mirror::decode(&text) {
+                topics.push(Described { topic: name, mirror, partitions: Vec::new() });
+            }
             continue;
         };
-        if let Some(last) = topics.last_mut().filter(|last| last.topic == topic) {
-            last.partitions.extend(number.parse().map(|number| Status::decode(number, &text)));
+        if let Some(last) = topics.last_mut()
+            && last.topic == topic
+            && let Ok(number) = number.parse()
+        {
+            last.partitions.push(Status::decode(number, &text));
         }
     }
     topics
 }
 
-/// One topic that is or was mirrored, or all, as any broker's metadata has them.
+/// Returns the mirror state of `topic` from the metadata of any broker. `None` asks for all topics
+/// that are or were mirrored.
 pub async fn stored(
     cluster: &mut Cluster,
     topic: Option<&str>,
 ) -> Result<Vec<Described>, ClientError> {
     require_vltava(cluster).await?;
-    let response = cluster.ask(&question(TOPIC, topic.unwrap_or_default())).await?;
-    Ok(topics_in(entries(response)?))
+    let response =
+        cluster.ask(&describe_resource_request(TOPIC, topic.unwrap_or_default())).await?;
+    Ok(parse_topics(parse_entries(response)?))
 }
 
 /// Like [`stored`], plus the offsets and lags from all leaders that respond.
@@ -242,21 +263,30 @@ pub async fn describe(
     topic: Option<&str>,
 ) -> Result<Vec<Described>, ClientError> {
     let mut topics = stored(cluster, topic).await?;
-    let request = question(TOPIC, topic.unwrap_or_default());
-    let places: BTreeMap<_, _> =
-        topics.iter().map(|one| one.topic.clone()).zip(0_usize..).collect_map();
+    let request = describe_resource_request(TOPIC, topic.unwrap_or_default());
+    let index_by_name: BTreeMap<_, _> =
+        topics.iter().map(|described| described.topic.clone()).zip(0_usize..).collect_map();
+
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
-        let Ok(seen) = connection.ask(&request).await.and_then(entries) else { continue };
-        for one in topics_in(seen) {
-            let Some(known) = places.get(&one.topic).and_then(|at| topics.get_mut(*at)) else {
+        let Ok(entries) = connection.ask(&request).await.and_then(parse_entries) else { continue };
+        for reported in parse_topics(entries) {
+            let Some(described) =
+                index_by_name.get(&reported.topic).and_then(|index| topics.get_mut(*index))
+            else {
                 continue;
             };
+
             // Use a leader's partition states only if it reports the same mirror state for the topic.
-            let pairs = known.partitions.iter_mut().zip(one.partitions);
-            let is_current = known.mirror == one.mirror;
-            for (known, led) in pairs.filter(|(_, seen)| is_current && seen.leader.is_some()) {
-                *known = led;
+            if described.mirror != reported.mirror {
+                continue;
+            }
+            for (status, reported_status) in
+                described.partitions.iter_mut().zip(reported.partitions)
+            {
+                if reported_status.leader.is_some() {
+                    *status = reported_status;
+                }
             }
         }
     }
@@ -272,13 +302,14 @@ pub async fn preview_recovery(
     preview(cluster, "", topic).await
 }
 
-/// The number of offsets that [`start`] would remove from each partition of a topic; none of a missing topic.
+/// The number of offsets that [`start`] would remove from each partition of a topic. The map is
+/// empty if the topic does not exist.
 pub async fn preview(
     cluster: &mut Cluster,
     link: &str,
     topic: &str,
 ) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
     require_vltava(cluster).await?;
-    let mut all = many::preview(cluster, link, &[topic.to_owned()]).await?;
-    all.remove(topic).unwrap_or_else(|| Ok(BTreeMap::new()))
+    let mut results = many::preview(cluster, link, &[topic.to_owned()]).await?;
+    results.remove(topic).unwrap_or_else(|| Ok(BTreeMap::new()))
 }

@@ -26,7 +26,7 @@ pub struct Answers<A> {
 }
 
 fn request(question: &Question) -> DescribeConfigsRequest {
-    let mut request = super::question(SWITCH, "");
+    let mut request = super::describe_resource_request(SWITCH, "");
     request.unknown_tags.push(tag::SWITCH, encode(question).as_bytes());
     request
 }
@@ -39,7 +39,7 @@ fn answer_in<A: Private>(response: DescribeConfigsResponse) -> Result<A, ClientE
     let answer = decode(json);
 
     // A refusal has no JSON, so its error code must be reported first.
-    super::entries(response)?;
+    super::parse_entries(response)?;
     answer
         .map_err(|why| ClientError::Protocol(format!("The broker's answer cannot be read: {why}.")))
 }
@@ -86,7 +86,7 @@ pub async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
 
     let Answers { joined, mut errors } = ask_all(cluster, &SideQuestion).await;
     if joined.side.id.is_empty() {
-        return Err(errors.pop().unwrap_or_else(super::empty));
+        return Err(errors.pop().unwrap_or_else(super::empty_response));
     }
     Ok(joined.side)
 }
@@ -98,8 +98,7 @@ pub async fn offer(
     offer: &OfferQuestion,
 ) -> Result<Stream, ClientError> {
     let request = request(&offer.to_question());
-    let (stream, response) =
-        settings.route.open_with(to, &settings.client_id, (&request, 4)).await?;
+    let (stream, response) = settings.route.open_with(to, &settings.client_id, &request, 4).await?;
     answer_in::<Done>(response)?;
     Ok(stream)
 }

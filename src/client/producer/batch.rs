@@ -16,7 +16,7 @@ use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::records::{self, BatchBuilder, RecordHeader};
 
 /// The largest ratio of a batch's uncompressed to its compressed size.
-const UNPACKED_FACTOR: usize = 32;
+const COMPRESSION_FACTOR_MAX: usize = 32;
 const BUILT_HERE: &str = "the batch was built here";
 
 /// A producer's id and epoch, and the sequence of a batch's first record.
@@ -26,6 +26,7 @@ type Sequence = (i64, i16, i32);
 pub(super) struct Batch<T> {
     pub(super) partition: PartitionId,
     pub(super) tags: Vec<T>,
+    /// When the first record was added. `linger.ms` and `delivery.timeout.ms` count from then.
     pub(super) opened: Instant,
     /// The number of attempts to send the batch so far.
     pub(super) attempts: u64,
@@ -34,11 +35,11 @@ pub(super) struct Batch<T> {
     /// The size of the largest record, in bytes.
     pub(super) record_bytes_max: usize,
     /// The ratio of the compressed to the plain size.
-    pub(super) packed: f64,
+    pub(super) compression_ratio: f64,
     /// Whether the broker has refused the batch because earlier records are missing.
     pub(super) out_of_order: bool,
     /// The size that counts against `batch.size`, in bytes.
-    counted: usize,
+    counted_bytes: usize,
     /// The number of records in the partition's earlier batches.
     number: u64,
     /// The sequence that is encoded in the sealed batch.
@@ -46,6 +47,7 @@ pub(super) struct Batch<T> {
     contents: Contents,
 }
 
+/// A batch's records: still in a builder, or encoded for sending.
 enum Contents {
     Open(Box<BatchBuilder>),
     Sealed(Bytes),
@@ -61,9 +63,9 @@ impl<T> Batch<T> {
             attempts: 0,
             weight: 0,
             record_bytes_max: 0,
-            packed: 1.0,
+            compression_ratio: 1.0,
             out_of_order: false,
-            counted: 0,
+            counted_bytes: 0,
             number,
             sequence: None,
             contents: Contents::Open(Box::new(builder)),
@@ -78,7 +80,7 @@ impl<T> Batch<T> {
         self.tags.push(tag);
         // A codec buffers its output, so the uncompressed size counts too. Otherwise a batch could decompress to more
         // than a request holds.
-        builder.size_so_far().max(builder.uncompressed_size() / UNPACKED_FACTOR)
+        builder.size_so_far().max(builder.uncompressed_size() / COMPRESSION_FACTOR_MAX)
     }
 
     /// The approximate size, in bytes.
@@ -89,14 +91,15 @@ impl<T> Batch<T> {
         }
     }
 
-    /// The bytes to send. They are encoded again only if the sequence has changed.
+    /// Returns the encoded batch. A retry reuses the bytes, unless the sequence has changed.
     fn seal(&mut self, sequence: Option<Sequence>, transactional: bool) -> Bytes {
         if let Contents::Sealed(bytes) = &self.contents
             && self.sequence != sequence
         {
-            self.contents = reopened(bytes, 0..self.tags.len());
+            self.contents = reopen(bytes, 0..self.tags.len());
         }
         self.sequence = sequence;
+
         if let Contents::Open(builder) = &mut self.contents {
             let mut builder = std::mem::take(&mut **builder);
             if let Some((id, epoch, sequence)) = sequence {
@@ -104,15 +107,17 @@ impl<T> Batch<T> {
             }
             let size = builder.uncompressed_size();
             let bytes = builder.build();
-            self.packed = (bytes.len() as f64 / size.max(1) as f64).min(1.0);
+            self.compression_ratio = (bytes.len() as f64 / size.max(1) as f64).min(1.0);
             self.contents = Contents::Sealed(bytes);
         }
+
         match &self.contents {
             Contents::Sealed(bytes) => bytes.clone(),
             Contents::Open(_) => Bytes::new(),
         }
     }
 
+    /// Splits a batch that the broker found too large into two halves, which count as not yet sent.
     pub(super) fn split(mut self) -> [Self; 2] {
         let bytes = self.seal(self.sequence, false);
         let half = self.tags.len() / 2;
@@ -120,20 +125,21 @@ impl<T> Batch<T> {
         let second = Self {
             weight: self.weight / 2,
             number: self.number + half as u64,
-            contents: reopened(&bytes, half..half + tags.len()),
+            contents: reopen(&bytes, half..half + tags.len()),
             tags,
             attempts: 0,
             ..self
         };
+
         self.weight -= second.weight;
-        self.contents = reopened(&bytes, 0..half);
+        self.contents = reopen(&bytes, 0..half);
         self.attempts = 0;
         [self, second]
     }
 }
 
 /// Copies a range of records from a sealed batch into an open one.
-fn reopened(bytes: &[u8], range: Range<usize>) -> Contents {
+fn reopen(bytes: &[u8], range: Range<usize>) -> Contents {
     let batch = records::Batch::parse(bytes).ok().flatten().expect(BUILT_HERE);
     let payload = batch.payload(usize::MAX).expect(BUILT_HERE);
     let mut builder = BatchBuilder::new().compression(batch.header().codec().expect(BUILT_HERE));
@@ -154,16 +160,20 @@ pub(super) struct Pushed {
 /// The batches of one partition.
 pub(super) struct Queue<T> {
     partition: PartitionId,
+    /// The batch that takes new records.
     open: Option<Batch<T>>,
+    /// The closed batches, in the order in which they are to be sent.
     ready: VecDeque<Batch<T>>,
     /// Batches to send again as soon as no other is in flight.
     returned: Vec<Batch<T>>,
+    /// The number of batches that were sent and have no outcome yet.
     in_flight: usize,
+    /// The number of records in all closed batches so far, which is the next batch's `number`.
     next_number: u64,
     /// The index, among all records of the partition, of the record that has sequence 0 in the current epoch.
     epoch_start: u64,
     /// The number of producer epoch bumps made for this partition alone.
-    epochs: i32,
+    epoch_bumps: i32,
 }
 
 impl<T> Queue<T> {
@@ -176,10 +186,12 @@ impl<T> Queue<T> {
             in_flight: 0,
             next_number: 0,
             epoch_start: 0,
-            epochs: 0,
+            epoch_bumps: 0,
         }
     }
 
+    /// Appends a record to the open batch, and closes the batch if it is full. `weight` is the
+    /// space that the record takes in the producer's buffer.
     pub(super) fn push(
         &mut self,
         record: &Record<'_>,
@@ -192,12 +204,14 @@ impl<T> Queue<T> {
         {
             self.close();
         }
+
         let number = self.next_number;
         let batch = self.open.get_or_insert_with(|| Batch::new(self.partition, number, settings));
         let size = batch.push(record, tag);
-        let bytes = size.saturating_sub(std::mem::replace(&mut batch.counted, size));
+        let bytes = size.saturating_sub(std::mem::replace(&mut batch.counted_bytes, size));
         batch.weight += weight;
         batch.record_bytes_max = batch.record_bytes_max.max(weight);
+
         let is_full = size >= settings.batch_bytes || settings.send_now;
         if is_full {
             self.close();
@@ -245,21 +259,26 @@ impl<T> Queue<T> {
         transactional: bool,
     ) -> Option<(Batch<T>, Bytes)> {
         let mut batch = self.ready.pop_front()?;
-        // Bump the epoch to skip the sequences of a failed batch. In a transaction only the coordinator may do that.
-        if std::mem::take(&mut batch.out_of_order) && self.in_flight == 0 && !transactional {
-            self.epochs += 1;
+
+        // Bump the epoch to skip the sequences of a failed batch. In a transaction only the
+        // coordinator may do that.
+        let was_out_of_order = std::mem::take(&mut batch.out_of_order);
+        if was_out_of_order && self.in_flight == 0 && !transactional {
+            self.epoch_bumps += 1;
             self.epoch_start = batch.number;
         }
-        let bytes = batch.seal(self.sequence_of(producer, batch.number), transactional);
+
+        let bytes = batch.seal(self.sequence_for(producer, batch.number), transactional);
         batch.attempts += 1;
         self.in_flight += 1;
         Some((batch, bytes))
     }
 
-    /// The sequence of record `number`; none if the producer is not idempotent or has no epochs left.
-    fn sequence_of(&self, producer: Option<(i64, i16)>, number: u64) -> Option<Sequence> {
+    /// Returns the sequence of record `number`. `None` if the producer is not idempotent, or if its
+    /// epoch would overflow.
+    fn sequence_for(&self, producer: Option<(i64, i16)>, number: u64) -> Option<Sequence> {
         let (id, epoch) = producer?;
-        let epoch = i16::try_from(i32::from(epoch) + self.epochs).ok()?;
+        let epoch = i16::try_from(i32::from(epoch) + self.epoch_bumps).ok()?;
         // Sequences wrap from 2³¹ − 1 to 0.
         let sequence = number.saturating_sub(self.epoch_start) & 0x7fff_ffff;
         Some((id, epoch, i32::try_from(sequence).ok()?))
@@ -278,6 +297,8 @@ impl<T> Queue<T> {
         self.requeue();
     }
 
+    /// Puts the returned batches back at the front of the queue, in their original order, once no
+    /// other batch is in flight.
     fn requeue(&mut self) {
         if self.in_flight > 0 || self.returned.is_empty() {
             return;
@@ -291,8 +312,8 @@ impl<T> Queue<T> {
     /// Removes the batches that were opened at `time` or earlier.
     pub(super) fn expire(&mut self, time: Instant) -> impl Iterator<Item = Batch<T>> {
         std::iter::from_fn(move || {
-            self.ready.front().filter(|batch| batch.opened <= time)?;
-            self.ready.pop_front()
+            let oldest = self.ready.front()?;
+            if oldest.opened <= time { self.ready.pop_front() } else { None }
         })
     }
 

@@ -13,20 +13,24 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
 use vltava_runtime::pause::Pause;
 
-/// The initial and the maximum timeout for connecting to one leader.
-pub(super) const CONNECT_MAX: (Duration, Duration) =
-    (Duration::from_secs(1), Duration::from_secs(10));
+/// The first timeout for connecting to one leader. It doubles each time it expires.
+pub(super) const CONNECT_TIMEOUT_INITIAL: Duration = Duration::from_secs(1);
+/// The longest timeout for connecting to one leader.
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 impl<T: Send + 'static> Producer<T> {
-    /// Finds the topic, and a producer id if one is needed.
+    /// Prepares for the first record: finds the topic, gets a producer id if one is needed,
+    /// connects to the leaders, and picks a random partition for records without a key.
     pub(super) async fn prepare(&mut self) -> Result<(), ProducerError> {
         let start = Instant::now();
         let count = self.wait_for_topic().await?;
         metrics::time(&mut self.metrics.meters.metadata_wait_ns, start);
         self.metrics.metadata_at = Instant::now();
+
         if self.settings.idempotent && self.settings.transactional_id.is_none() {
-            self.identity = Some(produce::new_producer_id(&mut self.cluster).await?);
+            self.id_and_epoch = Some(produce::new_producer_id(&mut self.cluster).await?);
         }
+
         self.connect(count).await;
         self.set_partitions(count);
         self.sticky = u128::from_le_bytes(random::entropy()) as usize % count;
@@ -36,8 +40,8 @@ impl<T: Send + 'static> Producer<T> {
 
     /// Sets the number of partitions, which is not 0.
     pub(super) fn set_partitions(&mut self, count: usize) {
-        let known = self.queues.len();
-        self.queues.extend((0..).take(count).skip(known).map(Queue::new));
+        let existing = self.queues.len();
+        self.queues.extend((0..).take(count).skip(existing).map(Queue::new));
         self.partitions = count;
         self.schedule_refresh();
     }
@@ -48,39 +52,46 @@ impl<T: Send + 'static> Producer<T> {
 
     /// Asks for new metadata after `metadata.max.age.ms`. Partitions may have been added, and keys must then go to
     /// the same ones as those of other producers.
-    pub(super) async fn look_for_partitions(&mut self) {
+    pub(super) async fn refresh_periodically(&mut self) {
         // After an error the old metadata stays in use until the next refresh, or until a batch fails because of it.
-        let _ = timeout(CONNECT_MAX.1.min(self.settings.max_block), self.ask_metadata()).await;
+        let _ =
+            timeout(CONNECT_TIMEOUT_MAX.min(self.settings.max_block), self.ask_metadata()).await;
         self.schedule_refresh();
     }
 
+    /// Fetches the topic's metadata, and connects to its leaders again.
     async fn ask_metadata(&mut self) -> Result<(), ClientError> {
-        let answer = self.cluster.metadata(Some(std::slice::from_ref(&self.topic)), false).await?;
-        if let Some(count @ 1..) = answer.topics.first().map(|topic| topic.partitions.len()) {
+        let response =
+            self.cluster.metadata(Some(std::slice::from_ref(&self.topic)), false).await?;
+        if let Some(count @ 1..) = response.topics.first().map(|topic| topic.partitions.len()) {
             self.set_partitions(count);
         }
         self.connect(self.queues.len()).await;
+
         self.stale = false;
         self.leaderless = None;
         self.metrics.metadata_at = Instant::now();
+
         if self.sticky >= self.partitions || self.reachable_leader(self.sticky).is_none() {
             self.switch_partition();
         }
         Ok(())
     }
 
-    /// The number of the topic's partitions, which is not 0.
+    /// Asks for the topic's metadata, which may create the topic, until it has partitions. Returns
+    /// their number, which is not 0.
     async fn wait_for_topic(&mut self) -> Result<usize, ProducerError> {
         let topic = self.topic.clone();
         let mut pause = Pause::until(self.cluster.deadline());
         loop {
-            let asked = self.cluster.metadata(Some(std::slice::from_ref(&topic)), true).await;
-            let answer = match asked {
+            let result = self.cluster.metadata(Some(std::slice::from_ref(&topic)), true).await;
+            let response = match result {
                 Err(ClientError::Timeout(_)) => return Err(self.missing_topic()),
                 other => other?,
             };
-            let code = answer.topics.first().map_or(0, |topic| topic.error_code);
-            let count = answer.topics.first().map_or(0, |topic| topic.partitions.len());
+
+            let code = response.topics.first().map_or(0, |topic| topic.error_code);
+            let count = response.topics.first().map_or(0, |topic| topic.partitions.len());
             match ErrorCode::from_code(code) {
                 Some(ErrorCode::None) if count > 0 => return Ok(count),
                 Some(ErrorCode::InvalidTopicException) => {
@@ -92,6 +103,7 @@ impl<T: Send + 'static> Producer<T> {
                 }
                 _ => {}
             }
+
             if !pause.again().await {
                 return Err(self.missing_topic());
             }
@@ -111,14 +123,16 @@ impl<T: Send + 'static> Producer<T> {
         self.connections.clear();
         let leaders: BTreeSet<_> = (0..partitions).filter_map(|index| self.leader(index)).collect();
         for leader in leaders {
-            match timeout(self.connect_max, self.cluster.node(leader)).await {
-                Ok(Ok(connection)) => drop(self.connections.insert(leader, connection)),
+            match timeout(self.connect_timeout, self.cluster.node(leader)).await {
+                Ok(Ok(connection)) => {
+                    self.connections.insert(leader, connection);
+                }
                 Ok(Err(error)) => {
                     tracing::warn!(leader, %error, "cannot connect to a partition leader")
                 }
                 Err(_) => {
                     tracing::warn!(leader, "timed out connecting to a partition leader");
-                    self.connect_max = (self.connect_max * 2).min(CONNECT_MAX.1);
+                    self.connect_timeout = (self.connect_timeout * 2).min(CONNECT_TIMEOUT_MAX);
                 }
             }
         }

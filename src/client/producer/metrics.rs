@@ -44,24 +44,24 @@ pub(super) struct Meters {
     pub(super) splits: Meter,
     pub(super) flush_ns: Meter,
     /// The time spent handling responses, in nanoseconds.
-    pub(super) looks_ns: Meter,
+    pub(super) handling_ns: Meter,
     pub(super) waits_ns: Meter,
     /// The time spent initialising transactions, in nanoseconds.
     pub(super) init_ns: Meter,
     pub(super) commit_ns: Meter,
     pub(super) abort_ns: Meter,
-    pub(super) records_of_request: Meter,
+    pub(super) records_per_request: Meter,
     /// The number of records that have failed.
     pub(super) failures: Meter,
     pub(super) retries: Meter,
     batch_bytes: Meter,
-    packed: Meter,
+    compression_ratio: Meter,
     queued_ms: Meter,
     record_bytes: Meter,
     records: Meter,
     throttled_ms: Meter,
     latency_ms: Meter,
-    latency_ms_of: BTreeMap<NodeId, Meter>,
+    latency_ms_by_node: BTreeMap<NodeId, Meter>,
 }
 
 /// Records the nanoseconds since `start`.
@@ -72,22 +72,22 @@ pub(super) fn time(meter: &mut Meter, start: Instant) {
 
 impl Meters {
     /// Records that a batch of this size was sent.
-    pub(super) fn sends<T>(&mut self, batch: &Batch<T>, bytes: usize) {
+    pub(super) fn record_batch<T>(&mut self, batch: &Batch<T>, bytes: usize) {
         let now = Instant::now();
         let queued_ms = now.duration_since(batch.opened).as_secs_f64() * 1000.0;
         self.batch_bytes.record(now, bytes as f64);
-        self.packed.record(now, batch.packed);
+        self.compression_ratio.record(now, batch.compression_ratio);
         self.queued_ms.record(now, queued_ms);
         self.record_bytes.record(now, batch.record_bytes_max as f64);
         self.records.record(now, batch.tags.len() as f64);
     }
 
     /// Records the response to a request that was sent at `sent`.
-    pub(super) fn answered(&mut self, node: NodeId, sent: Instant, throttle_time_ms: i32) {
+    pub(super) fn record_response(&mut self, node: NodeId, sent: Instant, throttle_time_ms: i32) {
         let now = Instant::now();
         let latency_ms = now.duration_since(sent).as_secs_f64() * 1000.0;
         self.latency_ms.record(now, latency_ms);
-        self.latency_ms_of.entry(node).or_default().record(now, latency_ms);
+        self.latency_ms_by_node.entry(node).or_default().record(now, latency_ms);
         self.throttled_ms.record(now, f64::from(throttle_time_ms));
     }
 }
@@ -111,30 +111,32 @@ impl Metrics {
         if now == self.start { 0.0 } else { nanos.rate(now) / 1e9 }
     }
 
-    fn of_client(
+    /// Returns the metrics of the group `producer-metrics`, except those of requests and
+    /// connections. The buffer's sizes are in bytes, and `in_flight` is a number of requests.
+    fn client_metrics(
         &self,
         now: Instant,
-        buffer: (f64, f64),
+        buffer_available: f64,
+        buffer_total: f64,
         in_flight: f64,
     ) -> Vec<(&'static str, f64)> {
-        let (available, buffer) = buffer;
         let meters = &self.meters;
         let mut list = vec![
             ("batch-size-avg", meters.batch_bytes.average(now)),
             ("batch-size-max", meters.batch_bytes.max(now)),
             ("batch-split-rate", meters.splits.rate(now)),
             ("batch-split-total", meters.splits.total()),
-            ("buffer-available-bytes", available),
+            ("buffer-available-bytes", buffer_available),
             ("buffer-exhausted-rate", meters.exhausted.rate(now)),
             ("buffer-exhausted-total", meters.exhausted.total()),
-            ("buffer-total-bytes", buffer),
+            ("buffer-total-bytes", buffer_total),
             ("bufferpool-wait-ratio", self.share(&meters.room_wait_ns, now)),
             ("bufferpool-wait-time-ns-total", meters.room_wait_ns.total()),
-            ("compression-rate-avg", meters.packed.average(now)),
+            ("compression-rate-avg", meters.compression_ratio.average(now)),
             ("flush-time-ns-total", meters.flush_ns.total()),
-            ("io-ratio", self.share(&meters.looks_ns, now)),
-            ("io-time-ns-avg", meters.looks_ns.average(now)),
-            ("io-time-ns-total", meters.looks_ns.total()),
+            ("io-ratio", self.share(&meters.handling_ns, now)),
+            ("io-time-ns-avg", meters.handling_ns.average(now)),
+            ("io-time-ns-total", meters.handling_ns.total()),
             ("io-wait-ratio", self.share(&meters.waits_ns, now)),
             ("io-wait-time-ns-avg", meters.waits_ns.average(now)),
             ("io-wait-time-ns-total", meters.waits_ns.total()),
@@ -152,12 +154,12 @@ impl Metrics {
             ("record-send-total", meters.records.total()),
             ("record-size-avg", meters.record_bytes.average(now)),
             ("record-size-max", meters.record_bytes.max(now)),
-            ("records-per-request-avg", meters.records_of_request.average(now)),
+            ("records-per-request-avg", meters.records_per_request.average(now)),
             ("request-latency-avg", meters.latency_ms.average(now)),
             ("request-latency-max", meters.latency_ms.max(now)),
             ("requests-in-flight", in_flight),
-            ("select-rate", meters.looks_ns.count_rate(now)),
-            ("select-total", meters.looks_ns.count()),
+            ("select-rate", meters.handling_ns.count_rate(now)),
+            ("select-total", meters.handling_ns.count()),
             ("txn-abort-time-ns-total", meters.abort_ns.total()),
             ("txn-begin-time-ns-total", 0.0),
             ("txn-commit-time-ns-total", meters.commit_ns.total()),
@@ -166,7 +168,8 @@ impl Metrics {
             ("txn-send-offsets-time-ns-total", 0.0),
             ("waiting-threads", 0.0),
         ];
-        list.extend(NEVER.iter().map(|name| (*name, 0.0)));
+
+        list.extend(AUTHENTICATION_METRICS.iter().map(|name| (*name, 0.0)));
         list.extend(
             ["reauthentication-latency-avg", "reauthentication-latency-max"]
                 .map(|name| (name, f64::NAN)),
@@ -174,12 +177,12 @@ impl Metrics {
         list
     }
 
-    fn of_topic(&self, now: Instant) -> [(&'static str, f64); 9] {
+    fn topic_metrics(&self, now: Instant) -> [(&'static str, f64); 9] {
         let meters = &self.meters;
         [
             ("byte-rate", meters.batch_bytes.rate(now)),
             ("byte-total", meters.batch_bytes.total()),
-            ("compression-rate", meters.packed.average(now)),
+            ("compression-rate", meters.compression_ratio.average(now)),
             ("record-error-rate", meters.failures.rate(now)),
             ("record-error-total", meters.failures.total()),
             ("record-retry-rate", meters.retries.rate(now)),
@@ -191,7 +194,7 @@ impl Metrics {
 }
 
 /// The metrics of authentication, which are always 0.
-const NEVER: [&str; 9] = [
+const AUTHENTICATION_METRICS: [&str; 9] = [
     "failed-authentication-rate",
     "failed-authentication-total",
     "failed-reauthentication-rate",
@@ -204,7 +207,7 @@ const NEVER: [&str; 9] = [
 ];
 
 /// The request and response metrics, for one node or for all together.
-fn of_node(counts: &Counts, now: Instant) -> [(&'static str, f64); 10] {
+fn request_metrics(counts: &Counts, now: Instant) -> [(&'static str, f64); 10] {
     let Counts { requests, responses, .. } = counts;
     [
         ("incoming-byte-rate", responses.rate(now)),
@@ -220,7 +223,7 @@ fn of_node(counts: &Counts, now: Instant) -> [(&'static str, f64); 10] {
     ]
 }
 
-fn of_connections(counts: &Counts, now: Instant) -> [(&'static str, f64); 7] {
+fn connection_metrics(counts: &Counts, now: Instant) -> [(&'static str, f64); 7] {
     let Counts { requests, responses, opened, closed } = counts;
     [
         ("connection-close-rate", closed.rate(now)),
@@ -234,50 +237,52 @@ fn of_connections(counts: &Counts, now: Instant) -> [(&'static str, f64); 7] {
 }
 
 impl<T: Send + 'static> Producer<T> {
-    /// All metrics, by name.
+    /// Returns all metrics, by names of the form `group:name:{tags}`.
     pub fn metrics(&self) -> BTreeMap<String, Value> {
         let now = Instant::now();
         let client = &self.settings.connection.client_id;
-        let (all, parts) = self.metrics.traffic.counts();
-        let total = self.settings.buffer_bytes as f64;
-        let buffer = (total - self.buffered_bytes as f64, total);
+        let (total_counts, counts_by_address) = self.metrics.traffic.counts();
         let mut metrics = BTreeMap::new();
         let mut add = |group: &str, name: &str, tags: &str, value| {
             metrics.insert(format!("{group}:{name}:{{client-id={client}{tags}}}"), value);
         };
-        for (name, value) in self
+
+        let buffer_total = self.settings.buffer_bytes as f64;
+        let buffer_available = buffer_total - self.buffered_bytes as f64;
+        let client_metrics = self
             .metrics
-            .of_client(now, buffer, self.requests.len() as f64)
+            .client_metrics(now, buffer_available, buffer_total, self.requests.len() as f64)
             .into_iter()
-            .chain(of_node(&all, now))
-            .chain(of_connections(&all, now))
-        {
+            .chain(request_metrics(&total_counts, now))
+            .chain(connection_metrics(&total_counts, now));
+        for (name, value) in client_metrics {
             add("producer-metrics", name, "", Value::Number(value));
         }
-        for (address, counts) in &parts {
-            let tags = format!(", node-id=node-{}", self.node_at(address));
-            let latency = self
-                .metrics
-                .meters
-                .latency_ms_of
-                .get(&self.node_at(address))
-                .copied()
-                .unwrap_or_default();
+
+        for (address, counts) in &counts_by_address {
+            let node = self.node_at(address);
+            let tags = format!(", node-id=node-{node}");
+            let latency =
+                self.metrics.meters.latency_ms_by_node.get(&node).copied().unwrap_or_default();
             let latency = [
                 ("request-latency-avg", latency.average(now)),
                 ("request-latency-max", latency.max(now)),
             ];
-            for (name, value) in of_node(counts, now).into_iter().chain(latency) {
+            for (name, value) in request_metrics(counts, now).into_iter().chain(latency) {
                 add("producer-node-metrics", name, &tags, Value::Number(value));
             }
         }
-        for (name, value) in self.metrics.of_topic(now) {
+
+        for (name, value) in self.metrics.topic_metrics(now) {
             let tags = format!(", topic={}", self.topic);
             add("producer-topic-metrics", name, &tags, Value::Number(value));
         }
+
         add("app-info", "commit-id", "", Value::Text("unknown".to_owned()));
         add("app-info", "start-time-ms", "", Value::Text(self.metrics.started_ms.to_string()));
         add("app-info", "version", "", Value::Text(env!("CARGO_PKG_VERSION").to_owned()));
+
+        // The count includes itself.
         let count = metrics.len() as f64 + 1.0;
         metrics.insert(
             format!("kafka-metrics-count:count:{{client-id={client}}}"),

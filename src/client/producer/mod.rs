@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 
 use crate::{ClientError, Cluster, Connection};
 use batch::{Pushed, Queue};
-use metadata::CONNECT_MAX;
+use metadata::CONNECT_TIMEOUT_INITIAL;
 use metrics::Metrics;
 pub use metrics::Value;
 use sender::Completed;
@@ -28,11 +28,12 @@ pub use settings::{Partitioning, Settings};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
 
+/// The pause before each metadata refresh after a failure.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long a partition may lack a leader before all partitions wait for new metadata.
 const LEADERLESS: Duration = Duration::from_secs(1);
 /// The bytes of records after which `send` checks for responses.
-const BYTES_BETWEEN_LOOKS: usize = 64 << 10;
+const BYTES_BETWEEN_CHECKS: usize = 64 << 10;
 
 /// A record to send.
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,6 +101,7 @@ pub struct Producer<T> {
     topic: String,
     cluster: Cluster,
     connections: HashMap<NodeId, Arc<Connection>>,
+    /// The batches of each partition, by its index. Empty until the first record is sent.
     queues: Vec<Queue<T>>,
     /// The number of partitions in the latest metadata. There are more queues if the topic was recreated with fewer
     /// partitions.
@@ -109,17 +111,23 @@ pub struct Producer<T> {
     sticky_bytes: usize,
     /// The time of the next periodic metadata refresh.
     next_refresh: Instant,
-    identity: Option<(i64, i16)>,
+    /// The producer id and epoch. `None` without idempotence, and until they have been fetched.
+    id_and_epoch: Option<(i64, i16)>,
+    /// One task for each Produce request that waits for its response.
     requests: JoinSet<Completed<T>>,
+    /// The number of unanswered requests to each leader.
     in_flight: HashMap<NodeId, usize>,
+    /// The size of all records without an outcome, which counts against `buffer.memory`.
     buffered_bytes: usize,
-    bytes_since_look: usize,
+    /// The bytes of records since `send` last checked for responses.
+    bytes_since_check: usize,
     /// Whether nothing may be sent before new metadata has come.
     stale: bool,
     /// The timeout for connecting to one leader. It grows each time it expires.
-    connect_max: Duration,
+    connect_timeout: Duration,
     /// The time since which a batch waits because its partition has no leader.
     leaderless: Option<Instant>,
+    /// The outcomes that the caller has not taken yet.
     done: VecDeque<Done<T>>,
     metrics: Metrics,
     /// Whether a transaction has records and was not ended.
@@ -129,8 +137,8 @@ pub struct Producer<T> {
 }
 
 impl<T: Send + 'static> Producer<T> {
-    /// A producer to `topic`. `cluster` gets the settings of connections and the time limit of retries. Nothing is
-    /// connected yet.
+    /// Creates a producer to `topic`, without connecting. `cluster` builds the cluster client from
+    /// the connection settings and the time limit for retries.
     pub fn new(
         settings: Settings,
         topic: &str,
@@ -144,6 +152,7 @@ impl<T: Send + 'static> Producer<T> {
             ..settings.connection.clone()
         };
         let cluster = cluster(client, settings.max_block);
+
         Self {
             settings,
             topic: topic.to_owned(),
@@ -154,12 +163,12 @@ impl<T: Send + 'static> Producer<T> {
             sticky: 0,
             sticky_bytes: 0,
             next_refresh: Instant::now(),
-            identity: None,
+            id_and_epoch: None,
             requests: JoinSet::new(),
             in_flight: HashMap::new(),
-            connect_max: CONNECT_MAX.0,
+            connect_timeout: CONNECT_TIMEOUT_INITIAL,
             buffered_bytes: 0,
-            bytes_since_look: 0,
+            bytes_since_check: 0,
             stale: false,
             leaderless: None,
             done: VecDeque::new(),
@@ -174,47 +183,52 @@ impl<T: Send + 'static> Producer<T> {
         if self.queues.is_empty() {
             self.prepare().await?;
         } else if Instant::now() >= self.next_refresh {
-            self.look_for_partitions().await;
+            self.refresh_periodically().await;
         }
+
         let size = record.size();
         if size > self.settings.request_bytes_max {
             return Err(self.too_large(size));
         }
         let index = self.choose_partition(&record);
-        if self.identity.is_none() && self.settings.transactional_id.is_some() {
+        if self.id_and_epoch.is_none() && self.settings.transactional_id.is_some() {
             return Err(self.uninitialised(index));
         }
         if self.buffered_bytes > self.settings.buffer_bytes {
             self.wait_for_room(size).await?;
         }
+
         let Some(queue) = self.queues.get_mut(index) else { return Ok(()) };
         let Pushed { bytes, is_full } = queue.push(&record, size, tag, &self.settings);
         self.count_unkeyed(&record, bytes);
         self.buffered_bytes += size;
-        self.bytes_since_look += size;
+        self.bytes_since_check += size;
         if is_full {
-            self.start();
+            self.send_ready_batches();
         }
+
         // Responses must be handled even if the caller never has to wait.
-        if self.bytes_since_look >= BYTES_BETWEEN_LOOKS {
-            self.bytes_since_look = 0;
+        if self.bytes_since_check >= BYTES_BETWEEN_CHECKS {
+            self.bytes_since_check = 0;
             self.take_responses().await;
         }
         Ok(())
     }
 
+    /// Sends batches until the buffer is within its limit, for `max.block.ms` at most. `size` is
+    /// that of the waiting record, for the error message.
     async fn wait_for_room(&mut self, size: usize) -> Result<(), ProducerError> {
         let start = Instant::now();
-        let end = start + self.settings.max_block;
+        let deadline = start + self.settings.max_block;
         while self.buffered_bytes > self.settings.buffer_bytes {
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 self.metrics.meters.exhausted.record(Instant::now(), 1.0);
                 let waited = self.settings.max_block.as_millis();
                 return Err(ProducerError::BufferFull(format!(
                     "The buffer had no room for {size} bytes within {waited} ms (max.block.ms)."
                 )));
             }
-            self.poll(Some(end)).await;
+            self.poll(Some(deadline)).await;
         }
         metrics::time(&mut self.metrics.meters.room_wait_ns, start);
         Ok(())
@@ -237,7 +251,7 @@ impl<T: Send + 'static> Producer<T> {
         let start = Instant::now();
         self.queues.iter_mut().for_each(Queue::close);
         while !self.queues.iter().all(Queue::is_idle) {
-            self.start();
+            self.send_ready_batches();
             self.poll(None).await;
         }
         metrics::time(&mut self.metrics.meters.flush_ns, start);
@@ -249,13 +263,15 @@ impl<T: Send + 'static> Producer<T> {
         self.stale || self.leaderless.is_some_and(|since| since.elapsed() >= LEADERLESS)
     }
 
-    /// Sends batches and takes responses, until a response comes, a batch has lingered long enough, or `until`.
+    /// Sends the batches that are ready, and handles responses. Returns when a response has come,
+    /// when a batch has lingered long enough or has expired, after a metadata refresh, or at
+    /// `until`.
     pub async fn poll(&mut self, until: Option<Instant>) {
         let now = Instant::now();
         let linger = self.settings.linger;
-        let dues = self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger));
-        let due = dues.min();
-        if self.expire() {
+        let next_linger_end =
+            self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger)).min();
+        if self.expire_batches() {
             return;
         }
         if self.is_stale() {
@@ -263,26 +279,30 @@ impl<T: Send + 'static> Producer<T> {
             self.take_responses().await;
             return;
         }
-        self.start();
-        let wake = due.into_iter().chain(until).min();
+
+        self.send_ready_batches();
+        let wake = next_linger_end.into_iter().chain(until).min();
         if wake.is_none() && self.requests.is_empty() {
             // Nothing is in flight: the batches that are ready have no leader.
             self.stale = true;
             return;
         }
-        let wake = wake.into_iter().chain(self.leaderless.map(|since| since + LEADERLESS)).min();
+
+        let leaderless_deadline = self.leaderless.map(|since| since + LEADERLESS);
+        let wake = wake.into_iter().chain(leaderless_deadline).min();
         let sleep = async {
             match wake {
                 Some(wake) => tokio::time::sleep_until(wake.into()).await,
                 None => std::future::pending().await,
             }
         };
-        let landed = tokio::select! {
-            Some(landed) = self.requests.join_next() => landed.ok(),
+        let completed = tokio::select! {
+            Some(completed) = self.requests.join_next() => completed.ok(),
             () = sleep => None,
         };
         metrics::time(&mut self.metrics.meters.waits_ns, now);
-        self.complete_request(landed);
+
+        self.complete_request(completed);
         self.take_responses().await;
     }
 
@@ -290,11 +310,11 @@ impl<T: Send + 'static> Producer<T> {
     async fn take_responses(&mut self) {
         tokio::task::yield_now().await;
         let start = Instant::now();
-        while let Some(landed) = self.requests.try_join_next() {
-            self.complete_request(landed.ok());
+        while let Some(completed) = self.requests.try_join_next() {
+            self.complete_request(completed.ok());
         }
-        self.start();
-        metrics::time(&mut self.metrics.meters.looks_ns, start);
+        self.send_ready_batches();
+        metrics::time(&mut self.metrics.meters.handling_ns, start);
     }
 }
 

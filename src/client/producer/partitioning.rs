@@ -10,7 +10,8 @@ impl<T: Send + 'static> Producer<T> {
         if let Some(key) = self.deciding_key(record) {
             return partition_of(key, u32::try_from(self.partitions).unwrap_or(1)) as usize;
         }
-        if self.settings.partitioning == Partitioning::RoundRobin || self.has_had_its_share() {
+        if self.settings.partitioning == Partitioning::RoundRobin || self.is_sticky_partition_full()
+        {
             self.switch_partition();
         }
         self.sticky
@@ -23,12 +24,14 @@ impl<T: Send + 'static> Producer<T> {
         }
     }
 
+    /// Returns the record's key if it chooses the partition.
     fn deciding_key<'a>(&self, record: &Record<'a>) -> Option<&'a [u8]> {
-        record.key.filter(|_| self.settings.partitioning == Partitioning::ByKey)
+        if self.settings.partitioning == Partitioning::ByKey { record.key } else { None }
     }
 
-    /// Whether the sticky partition has had `batch.size` bytes, in however many batches. An open batch is filled first.
-    fn has_had_its_share(&self) -> bool {
+    /// Whether the sticky partition has had `batch.size` bytes, in however many batches. While a
+    /// batch is open the limit is twice that, so that the batch is filled first.
+    fn is_sticky_partition_full(&self) -> bool {
         let is_open = self.queues.get(self.sticky).is_some_and(|queue| queue.is_open());
         self.sticky_bytes >= self.settings.batch_bytes.saturating_mul(if is_open { 2 } else { 1 })
     }
@@ -36,9 +39,10 @@ impl<T: Send + 'static> Producer<T> {
     /// Chooses the next partition for records without a key, if possible one whose leader can be reached.
     pub(super) fn switch_partition(&mut self) {
         let count = self.partitions.max(1);
-        let mut others = (1..=count).map(|step| (self.sticky + step) % count);
-        let reached = others.find(|index| self.reachable_leader(*index).is_some());
-        self.sticky = reached.unwrap_or(self.sticky % count);
+        let reachable = (1..=count)
+            .map(|step| (self.sticky + step) % count)
+            .find(|index| self.reachable_leader(*index).is_some());
+        self.sticky = reachable.unwrap_or(self.sticky % count);
         self.sticky_bytes = 0;
     }
 }

@@ -9,6 +9,7 @@ use std::time::Instant;
 use super::batch::Batch;
 use super::settings::Settings;
 use super::{Done, Producer, ProducerError};
+use crate::connection::Answer;
 use crate::{ClientError, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId};
@@ -20,16 +21,30 @@ pub(super) struct Completed<T> {
     /// The time when the request was sent.
     sent: Instant,
     batches: Vec<Batch<T>>,
+    /// `Ok(None)` means that a request with `acks=0` was written, which gets no response.
     outcome: Result<Option<ProduceResponse>, ClientError>,
 }
 
+/// What a queued Produce request still waits for.
+enum Pending<W> {
+    /// The broker's response.
+    Response(Answer<ProduceRequest>),
+    /// With `acks=0`, only the future `W`, which completes when the request is written.
+    Write(W),
+}
+
 impl<T: Send + 'static> Producer<T> {
-    /// Sends the batches that are ready: a request holds one batch of each partition.
-    pub(super) fn start(&mut self) {
+    /// Sends the batches that are ready, as far as the limit of requests in flight allows. A
+    /// request holds one batch of each partition. Marks the metadata as stale if a connection has
+    /// closed.
+    pub(super) fn send_ready_batches(&mut self) {
         if self.stale {
             return;
         }
+
+        // Each round sends at most one request to each leader.
         loop {
+            // For each leader: the indexes of the partitions in its request, and their total bytes.
             let mut chosen: BTreeMap<NodeId, (Vec<usize>, usize)> = BTreeMap::new();
             for (index, queue) in self.queues.iter().enumerate() {
                 if !queue.is_ready() {
@@ -40,10 +55,12 @@ impl<T: Send + 'static> Producer<T> {
                     continue;
                 };
                 // Sending without a connection would only cost the batch an attempt.
-                if !self.connections.get(&leader).is_some_and(|known| known.is_open()) {
+                if !self.connections.get(&leader).is_some_and(|connection| connection.is_open()) {
                     self.stale = true;
                     return;
                 }
+
+                // The first batch of a request is taken even if it is too large.
                 let in_flight = self.in_flight.get(&leader).copied().unwrap_or(0);
                 let (indexes, bytes) = chosen.entry(leader).or_default();
                 let fits = *bytes + queue.next_size() <= self.settings.request_bytes_max;
@@ -52,6 +69,7 @@ impl<T: Send + 'static> Producer<T> {
                     *bytes += queue.next_size();
                 }
             }
+
             chosen.retain(|_, (indexes, _)| !indexes.is_empty());
             if chosen.is_empty() {
                 return;
@@ -74,85 +92,103 @@ impl<T: Send + 'static> Producer<T> {
 
     /// Sends the next batch of each of these partitions in one request.
     fn send_request(&mut self, leader: NodeId, indexes: &[usize]) {
-        let mut batches = Vec::new();
-        let mut data = Vec::new();
         let transactional_id = self.settings.transactional_id.clone();
         self.in_transaction |= transactional_id.is_some();
+
+        let mut batches = Vec::new();
+        let mut data = Vec::new();
         for &index in indexes {
             let taken = self
                 .queues
                 .get_mut(index)
-                .and_then(|queue| queue.take(self.identity, transactional_id.is_some()));
+                .and_then(|queue| queue.take(self.id_and_epoch, transactional_id.is_some()));
             let Some((batch, bytes)) = taken else { continue };
-            self.metrics.meters.sends(&batch, bytes.len());
+            self.metrics.meters.record_batch(&batch, bytes.len());
             data.push((batch.partition, bytes));
             batches.push(batch);
         }
+
         let topic = (&*self.topic, self.cluster.topic_id(&self.topic).unwrap_or_default());
         let acks = self.settings.acks;
         let request = produce::request(topic, data, self.settings.timeout_ms);
         let request = ProduceRequest { transactional_id, acks, ..request };
         let records: usize = batches.iter().map(|batch| batch.tags.len()).sum();
-        self.metrics.meters.records_of_request.record(Instant::now(), records as f64);
+        self.metrics.meters.records_per_request.record(Instant::now(), records as f64);
         *self.in_flight.entry(leader).or_default() += 1;
-        let connection = self.connections.get(&leader).filter(|known| known.is_open()).cloned();
-        // The request is sent here, in order. A task waits for the response.
+
+        // Queue the request here and not in the task, so that requests keep their order.
+        let connection =
+            self.connections.get(&leader).filter(|connection| connection.is_open()).cloned();
         let started = connection.map(|connection| {
             let version =
                 connection.version_up_to::<ProduceRequest>(produce::version_max(&request))?;
-            match acks {
-                0 => Ok((None, Some(connection.start_without_response(&request, version)?))),
-                _ => Ok((Some(connection.start(&request, version)?), None)),
+            if acks == 0 {
+                connection.start_without_response(&request, version).map(Pending::Write)
+            } else {
+                connection.start(&request, version).map(Pending::Response)
             }
         });
+
         let sent = Instant::now();
         self.requests.spawn(async move {
             let outcome = match started {
                 None => Err(ClientError::Api(ErrorCode::NetworkException.into())),
                 Some(Err(error)) => Err(error),
-                Some(Ok((Some(answer), _))) => answer.wait().await.map(Some),
-                Some(Ok((None, written))) => match written {
-                    Some(written) => written.await.map(|()| None),
-                    None => Ok(None),
-                },
+                Some(Ok(Pending::Response(answer))) => answer.wait().await.map(Some),
+                Some(Ok(Pending::Write(written))) => written.await.map(|()| None),
             };
             Completed { node: leader, sent, batches, outcome }
         });
     }
 
-    pub(super) fn complete_request(&mut self, landed: Option<Completed<T>>) {
-        let Some(landed) = landed else { return };
-        if let Some(count) = self.in_flight.get_mut(&landed.node) {
+    /// Handles the outcome of a request for each of its batches. Does nothing for `None`.
+    pub(super) fn complete_request(&mut self, completed: Option<Completed<T>>) {
+        let Some(completed) = completed else { return };
+        if let Some(count) = self.in_flight.get_mut(&completed.node) {
             *count = count.saturating_sub(1);
         }
-        if let Ok(Some(answer)) = &landed.outcome {
-            self.metrics.meters.answered(landed.node, landed.sent, answer.throttle_time_ms);
+        if let Ok(Some(response)) = &completed.outcome {
+            self.metrics.meters.record_response(
+                completed.node,
+                completed.sent,
+                response.throttle_time_ms,
+            );
         }
-        for batch in landed.batches {
-            let outcome = match &landed.outcome {
+
+        for batch in completed.batches {
+            let outcome = match &completed.outcome {
                 Ok(None) => Ok(-1),
-                Ok(Some(response)) => offset_in(response, batch.partition),
+                Ok(Some(response)) => base_offset(response, batch.partition),
                 Err(error) => Err(batch_error(error)),
             };
             self.complete_batch(batch, outcome);
         }
     }
 
+    /// Queues a failed batch again, split in two if it was too large, or else reports its outcome.
     fn complete_batch(&mut self, mut batch: Batch<T>, outcome: Result<Offset, ClientError>) {
         let Some(queue) = self.queues.get_mut(usize::try_from(batch.partition).unwrap_or(0)) else {
             return;
         };
         let code = outcome.as_ref().err().and_then(ClientError::code);
-        let again = self.transaction_error.is_none()
+        // Nothing is sent again once the transaction has failed, or after `delivery.timeout.ms`.
+        let may_resend = self.transaction_error.is_none()
             && batch.opened.elapsed() <= self.settings.delivery_timeout;
+
         let outcome = match outcome {
+            // The broker already has the batch from an earlier attempt, but does not tell its
+            // offset.
             Err(_) if code == Some(ErrorCode::DuplicateSequenceNumber) => Ok(-1),
-            Err(_) if again && code == Some(ErrorCode::MessageTooLarge) && batch.tags.len() > 1 => {
+            Err(_)
+                if may_resend
+                    && code == Some(ErrorCode::MessageTooLarge)
+                    && batch.tags.len() > 1 =>
+            {
                 self.metrics.meters.splits.record(Instant::now(), 1.0);
                 queue.return_batch(batch.split());
                 return;
             }
-            Err(error) if again && self.settings.may_retry(&batch, &error) => {
+            Err(error) if may_resend && self.settings.may_retry(&batch, &error) => {
                 // An out-of-order batch was refused only because of an earlier one: do not count the attempt, nor
                 // suspect the leader.
                 batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
@@ -168,10 +204,13 @@ impl<T: Send + 'static> Producer<T> {
                 other.map_err(ProducerError::from)
             }
         };
+
         queue.completed();
         self.finish(batch, outcome);
     }
 
+    /// Frees a batch's space in the buffer, and queues its final outcome for the caller. A failure
+    /// also keeps the transaction from being committed.
     fn finish(&mut self, batch: Batch<T>, outcome: Result<Offset, ProducerError>) {
         let Batch { partition, tags, weight, .. } = batch;
         self.buffered_bytes = self.buffered_bytes.saturating_sub(weight);
@@ -185,12 +224,13 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     /// Fails the batches that are older than `delivery.timeout.ms` and not in flight. Returns whether there were any.
-    pub(super) fn expire(&mut self) -> bool {
+    pub(super) fn expire_batches(&mut self) -> bool {
         let Some(time) = Instant::now().checked_sub(self.settings.delivery_timeout) else {
             return false;
         };
+
         let expired: Vec<_> = self.queues.iter_mut().flat_map(|queue| queue.expire(time)).collect();
-        let some = !expired.is_empty();
+        let any_expired = !expired.is_empty();
         for batch in expired {
             let why = format!(
                 "Expiring {} record(s) for {}-{}: no broker has acknowledged them in {} ms.",
@@ -201,7 +241,7 @@ impl<T: Send + 'static> Producer<T> {
             );
             self.finish(batch, Err(ClientError::Timeout(why).into()));
         }
-        some
+        any_expired
     }
 }
 
@@ -224,17 +264,23 @@ fn batch_error(error: &ClientError) -> ClientError {
     }
 }
 
-fn offset_in(response: &ProduceResponse, partition: PartitionId) -> Result<Offset, ClientError> {
-    let all = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let mut found = all.filter(|found| found.index == partition);
-    let found = found
-        .next()
+/// Returns the offset that `response` gives to the batch of `partition`, or the batch's error.
+fn base_offset(response: &ProduceResponse, partition: PartitionId) -> Result<Offset, ClientError> {
+    let result = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partition_responses)
+        .find(|result| result.index == partition)
         .ok_or(ClientError::Protocol("the response has no result for the batch".to_owned()))?;
+
     // The error of a single record is more precise than that of its batch.
-    let of_record = found.record_errors.first().and_then(|it| it.batch_index_error_message.clone());
-    let why = of_record.or_else(|| found.error_message.clone());
-    ClientError::check(found.error_code, why)?;
-    Ok(found.base_offset)
+    let message = result
+        .record_errors
+        .first()
+        .and_then(|error| error.batch_index_error_message.clone())
+        .or_else(|| result.error_message.clone());
+    ClientError::check(result.error_code, message)?;
+    Ok(result.base_offset)
 }
 
 #[cfg(test)]

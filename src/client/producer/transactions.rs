@@ -20,20 +20,26 @@ impl<T: Send + 'static> Producer<T> {
     /// transactional id is fenced.
     pub async fn init_transactions(&mut self) -> Result<(), ProducerError> {
         let start = Instant::now();
-        self.check_level().await?;
+        self.require_transaction_version().await?;
+
         let id = self.transactional_id();
         let request = InitProducerIdRequest {
             transactional_id: Some(id.clone()),
             transaction_timeout_ms: self.settings.transaction_timeout_ms,
             ..Default::default()
         };
-        let asked =
-            self.cluster.ask_coordinator(COORDINATOR, &id, &request, |answer| answer.error_code);
-        let answer = asked.await.map_err(|error| match error.code() {
-            Some(ErrorCode::InvalidTransactionTimeout) => ProducerError::TransactionTimeout(error),
-            _ => error.into(),
-        })?;
-        self.identity = Some((answer.producer_id, answer.producer_epoch));
+        let response = self
+            .cluster
+            .ask_coordinator(COORDINATOR, &id, &request, |response| response.error_code)
+            .await
+            .map_err(|error| match error.code() {
+                Some(ErrorCode::InvalidTransactionTimeout) => {
+                    ProducerError::TransactionTimeout(error)
+                }
+                _ => error.into(),
+            })?;
+
+        self.id_and_epoch = Some((response.producer_id, response.producer_epoch));
         metrics::time(&mut self.metrics.meters.init_ns, start);
         Ok(())
     }
@@ -51,14 +57,16 @@ impl<T: Send + 'static> Producer<T> {
         self.settings.transactional_id.clone().unwrap_or_default()
     }
 
-    async fn check_level(&mut self) -> Result<(), ProducerError> {
+    /// Fails unless the cluster has enabled transaction version 2 or later.
+    async fn require_transaction_version(&mut self) -> Result<(), ProducerError> {
         let request = ApiVersionsRequest {
             client_software_name: "vltava".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
-        let answer = self.cluster.ask(&request).await?;
-        let level = answer.finalized_features.iter().find(|feature| feature.name == FEATURE);
+
+        let response = self.cluster.ask(&request).await?;
+        let level = response.finalized_features.iter().find(|feature| feature.name == FEATURE);
         if level.is_some_and(|level| level.max_version_level >= LEVEL) {
             return Ok(());
         }
@@ -76,11 +84,14 @@ impl<T: Send + 'static> Producer<T> {
         self.end(true).await
     }
 
+    /// Commits or aborts the open transaction, if there is one. The response brings a new epoch, in
+    /// which the sequences start at 0 again.
     async fn end(&mut self, committed: bool) -> Result<(), ProducerError> {
-        let Some((producer_id, producer_epoch)) = self.identity.filter(|_| self.in_transaction)
-        else {
+        if !self.in_transaction {
             return Ok(());
-        };
+        }
+        let Some((producer_id, producer_epoch)) = self.id_and_epoch else { return Ok(()) };
+
         let start = Instant::now();
         let id = self.transactional_id();
         let request = EndTxnRequest {
@@ -90,10 +101,12 @@ impl<T: Send + 'static> Producer<T> {
             committed,
             ..Default::default()
         };
-        let asked =
-            self.cluster.ask_coordinator(COORDINATOR, &id, &request, |answer| answer.error_code);
-        let answer = asked.await?;
-        self.identity = Some((answer.producer_id, answer.producer_epoch));
+        let response = self
+            .cluster
+            .ask_coordinator(COORDINATOR, &id, &request, |response| response.error_code)
+            .await?;
+
+        self.id_and_epoch = Some((response.producer_id, response.producer_epoch));
         self.in_transaction = false;
         let meters = &mut self.metrics.meters;
         metrics::time(if committed { &mut meters.commit_ns } else { &mut meters.abort_ns }, start);
