@@ -1,4 +1,7 @@
 //! The actor of a broker's mirrors: runs the tasks of each link, and replaces them when the link's settings change.
+//!
+//! A mirror is a read-only copy of a topic of another cluster, the *source*. A *link* holds the
+//! address, the login and the settings for one source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +52,7 @@ fn update_link_tasks(
         let is_unchanged = links.contains(link);
         if !is_unchanged {
             handles.iter().for_each(AbortHandle::abort);
+            // Close the idle connections that the source has opened for the old link.
             Mirrors::of(context).offers.lock().remove(&link.name);
         }
         is_unchanged
@@ -56,7 +60,8 @@ fn update_link_tasks(
 
     for link in links {
         running.entry(link.name.clone()).or_insert_with(|| {
-            // On the source's side, a link only offers connections.
+            // Where the source opens the connections, it has the link too. There the link copies
+            // nothing, and only offers connections to the destination.
             if link.is_offer() {
                 let task = tasks.spawn_local(relayed(offering::run(context.clone(), link.clone())));
                 return (link, vec![task]);

@@ -1,4 +1,7 @@
 //! A fetcher's requests to its source broker, other than the fetches of its session.
+//!
+//! A fetcher copies partitions from one broker of another cluster, the *source*. A [`Job`] is one
+//! such partition, and a [`Halt`] is a reason to interrupt the work on it.
 
 use bytes::Bytes;
 
@@ -89,7 +92,7 @@ pub(super) async fn batches(
     mut on_answer: impl FnMut(usize, Result<Batch<'_>, i16>),
 ) -> Result<(), ClientError> {
     // The index in `wanted` of each partition without an answer, by its topic and number.
-    let mut open = wanted
+    let mut unanswered = wanted
         .iter()
         .enumerate()
         .map(|(index, Wanted { job, .. })| {
@@ -99,16 +102,17 @@ pub(super) async fn batches(
 
     // A response may leave partitions out because of its size limit, but it has at least one batch,
     // however large. So repeat the fetch for the remaining partitions while that makes progress.
-    while !open.is_empty() {
-        let request = request(open.values().map(|index: &usize| &wanted[*index]));
+    while !unanswered.is_empty() {
+        let request = request(unanswered.values().map(|index: &usize| &wanted[*index]));
         let version = connection.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
         let response = connection.send(&request, version).await?;
-        let open_before = open.len();
+        let unanswered_before = unanswered.len();
         ClientError::check(response.error_code, None)?;
 
         for topic in response.responses {
             for data in topic.partitions {
                 let records = data.records.unwrap_or_default();
+                // Only the first batch counts. Without an error or a batch, ask again.
                 let answer = match (data.error_code, split(&records).next()) {
                     (0, None) => continue,
                     (0, Some(batch)) => batch
@@ -116,13 +120,14 @@ pub(super) async fn batches(
                         .map_err(|error| error.code().code()),
                     (code, _) => Err(code),
                 };
-                if let Some(index) = open.remove(&(topic.topic.clone(), data.partition_index)) {
+                if let Some(index) = unanswered.remove(&(topic.topic.clone(), data.partition_index))
+                {
                     on_answer(index, answer);
                 }
             }
         }
 
-        if open.len() == open_before {
+        if unanswered.len() == unanswered_before {
             break;
         }
     }

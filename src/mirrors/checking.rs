@@ -2,6 +2,9 @@
 //!
 //! A follower trusts its leader, but a source is another cluster, and the CRC covers neither the offset nor the epoch
 //! of a batch. The log checks the CRC itself.
+//!
+//! A topic can *mask* fields: readers without the right to them, which may include a mirror, get
+//! records in which these fields are hidden. So a true copy can differ from its original.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -39,9 +42,11 @@ pub(super) fn valid_prefix(
     let mut first = None;
     let mut size = 0;
     for batch in split(records) {
-        let header =
-            batch.map(|batch| *batch.header()).map_err(|error| unreadable(&error, log_end.offset));
-        match header.and_then(|header| check(&header, log_end, source_end).map(|()| header)) {
+        let checked = match batch {
+            Ok(batch) => check(batch.header(), log_end, source_end).map(|()| *batch.header()),
+            Err(error) => Err(unreadable(&error, log_end.offset)),
+        };
+        match checked {
             Err(flaw) if first.is_none() => return Err(flaw),
             // Only the first batch may begin before the local log's end.
             Ok(header) if first.is_none() || header.base_offset >= log_end.offset => {
@@ -66,7 +71,8 @@ fn unreadable(error: &RecordsError, end: Offset) -> Flaw {
     }
 }
 
-/// Checks that a batch may follow a log that ends at `log_end`.
+/// Checks that a batch may follow the local log, which ends at `log_end`. `source_end` is the
+/// source's high watermark.
 fn check(header: &BatchHeader, log_end: Point, source_end: Offset) -> Result<(), Flaw> {
     let base = header.base_offset;
     let epoch = header.partition_leader_epoch;
@@ -75,8 +81,9 @@ fn check(header: &BatchHeader, log_end: Point, source_end: Offset) -> Result<(),
         return Err(Flaw::Permanent(text));
     }
 
-    // This also refuses this cluster's internal batch formats. A diskless reference would be served with another
-    // topic's records.
+    // An unknown codec also marks Vltava's internal batch formats, such as the batch of a diskless
+    // topic that only refers to records in the object store. If such a reference were copied,
+    // consumers would be served another topic's records.
     if header.codec().is_err() {
         return Err(Flaw::Permanent(format!("The batch at {base} has a codec that Kafka lacks.")));
     }
@@ -120,7 +127,7 @@ pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
 ///
 /// Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its CRC. So
 /// batches with different CRCs are compared record by record. A masked record counts as the same as
-/// its original. `has_masks` says whether the topic has masked tags.
+/// its original. `has_masks` says whether the topic masks any fields.
 pub(super) fn compare_batches(
     ours: &Batch<'_>,
     theirs: &Batch<'_>,
@@ -140,7 +147,8 @@ pub(super) fn compare_batches(
         return BatchComparison::Different;
     }
 
-    // Only compaction or masking can explain that the CRCs of two copies differ.
+    // Only compaction or masking can make the CRCs of two copies differ. A masked record has no hash
+    // of its value, and a batch that is too large to unpack may contain masked records.
     let our_digests = digests(ours);
     let their_digests = digests(theirs);
     let may_be_masked = [&our_digests, &their_digests].into_iter().any(|side| match side {

@@ -3,6 +3,10 @@
 //! Epochs alone prove nothing, because a source that was restored reuses its old epochs. A log that has more records
 //! than its source, or different ones, may be the only place where they exist: the partition fails, unless the link is
 //! set to follow such losses.
+//!
+//! The *source* is the cluster from which this one mirrors. A [`Halt`] interrupts the work on a
+//! partition: it is either a problem that is retried, or a report of a new state, such as a
+//! failure, to the controller. Where `Ok` holds a `Halt`, it is the report that was to be built.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +62,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Reads the end and the last batch of a local log.
+    /// Prepares the comparison of a partition: reads the end and the last batch of its local log.
+    /// `cluster` is the cluster id that the source broker has reported.
     async fn new(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
         let end = locate(&job, cluster).await?;
         let led = &job.led;
@@ -68,16 +73,19 @@ impl Pending {
         if led.replica.view().await?.local_start_offset() < end.offset {
             let bytes = led.replica.read_bytes(end.offset - 1, 0).await?;
             header = first_batch(&bytes).map(|batch| *batch.header());
-            // Without a stored time, the log counts as caught up to its last batch. A timestamp in
-            // the future, which a producer may have set, is ignored.
+            // A new leader must know when the mirror was last caught up, to detect missed tombstones.
+            // If the metadata does not say, the time of the last batch counts. A timestamp in the
+            // future, which a producer may have set, is ignored.
             let written_at = header
                 .map(|header| header.max_timestamp)
                 .filter(|time| (0..=now).contains(time))
                 .unwrap_or(0);
             led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
+            // `Silent` stays until the source answers with its batch.
             last = if header.is_some() { LastBatch::Silent } else { LastBatch::Other };
         }
 
+        // A deliberate bug, which the simulator must find: the last batches are not compared.
         if is_planted("mirror-trusts-epochs") {
             header = None;
             last = LastBatch::Same;
@@ -115,7 +123,9 @@ pub(super) async fn compare(
     Ok(results)
 }
 
-/// Asks where the last epoch of each log ends at the source (OffsetForLeaderEpoch, which Kafka has from 2.1 on).
+/// Asks the source where the last leader epoch of each local log ends there, with
+/// OffsetForLeaderEpoch (Kafka 2.1 and later). Returns the answers by the source's topic name and
+/// the partition. An empty log has no epoch, and is left out.
 async fn epoch_ends(
     connection: &Connection,
     logs: &[Pending],
@@ -124,6 +134,7 @@ async fn epoch_ends(
     let mut ends = BTreeMap::new();
     for Pending { job, end, .. } in logs.iter().filter(|log| log.end.epoch != NONE) {
         let name = job.led.source_name();
+        // Neighbouring partitions of a topic share one entry of the request.
         if topics.last().is_none_or(|last| last.topic != name) {
             topics.push(OffsetForLeaderTopic { topic: name.to_owned(), ..Default::default() });
         }
@@ -140,8 +151,9 @@ async fn epoch_ends(
     if !topics.is_empty() {
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
         for topic in connection.ask(&request).await?.topics {
-            let answers = topic.partitions.into_iter();
-            ends.extend(answers.map(|answer| ((topic.topic.clone(), answer.partition), answer)));
+            for answer in topic.partitions {
+                ends.insert((topic.topic.clone(), answer.partition), answer);
+            }
         }
     }
     Ok(ends)
@@ -184,7 +196,8 @@ async fn check_agreement(
 ) -> Result<(), Halt> {
     let Pending { job, end, last, .. } = log;
     let mut shared = shared_by_epochs(job, *end, answer).await?;
-    let is_former = is_former_leader(context, job, end.epoch);
+    // Called on every path, because it also tracks for how long the leader has been stale.
+    let is_stale_leader = is_former_leader(context, job, end.epoch);
 
     // If the epochs agree, an identical last batch is proof enough.
     if shared >= end.offset {
@@ -212,7 +225,8 @@ async fn check_agreement(
             Err(report_divergence(context, connection, job, offset, &why).await?)
         }
         None if shared >= end.offset => Ok(()),
-        None if is_former => {
+        // The source seems to lack records, but a newer leader may have them, so try again later.
+        None if is_stale_leader => {
             let text = "The source's leader has an older epoch than the mirrored records.";
             Err(Halt::Problem(text.to_owned()))
         }
@@ -220,18 +234,20 @@ async fn check_agreement(
     }
 }
 
-/// The offset up to which a log that ends at `end` agrees with the source, judging by leader epochs
-/// alone.
+/// The offset up to which the local log, which ends at `end`, agrees with the source, judging by
+/// leader epochs alone. `answer` says where the log's last epoch ends at the source.
 async fn shared_by_epochs(
     job: &Job,
     end: Point,
     answer: Option<EpochEndOffset>,
 ) -> Result<Offset, Halt> {
+    // An empty log has no epoch, and nothing to disagree about.
     if end.epoch == NONE {
         return Ok(end.offset);
     }
     let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
     check(answer.error_code)?;
+
     // Without topic ids, only its lower epoch shows that the source's topic was created again.
     if job.source_epoch < end.epoch && job.led.mirror.source_topic.is_zero() {
         return Err(job.led.fail(format!(
@@ -240,18 +256,20 @@ async fn shared_by_epochs(
         )));
     }
 
-    let keep = if answer.end_offset < 0 || answer.leader_epoch < 0 {
+    let source_epoch_end = if answer.end_offset < 0 || answer.leader_epoch < 0 {
         // The source does not know the local log's last leader epoch.
         Point { offset: end.offset, epoch: job.source_epoch }
     } else {
         Point { offset: answer.end_offset, epoch: answer.leader_epoch }
     };
-    if keep.offset >= end.offset && keep.epoch >= end.epoch {
+    if source_epoch_end.offset >= end.offset && source_epoch_end.epoch >= end.epoch {
         return Ok(end.offset);
     }
+
+    // As for a follower in Kafka, the shared part ends where that epoch ends in either log.
     job.led
         .with_log(move |_, log| {
-            Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), keep))
+            Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), source_epoch_end))
         })
         .await
 }
@@ -266,17 +284,18 @@ fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
     job.source_epoch < epoch && now - since < FORMER_LEADER_MS
 }
 
-/// Searches for a batch before `end` in which the two logs differ. If there is one, returns the end
-/// of the last batch that both logs share.
+/// Searches for a batch before `end` in which the local log and the source's differ. If there is
+/// one, returns the end of the last batch that is known to be the same in both.
 ///
-/// Two logs that have diverged never agree again, so this is a binary search. It begins with the
-/// last batch.
+/// Two logs that have diverged never agree again, so this is a binary search in the offsets
+/// `low..high`. It begins with the last batch, which usually ends the search at once.
 async fn first_difference(
     context: &Context,
     connection: &Connection,
     job: &Job,
     end: Offset,
 ) -> Result<Option<Offset>, Halt> {
+    // A deliberate bug, which the simulator must find: no batches are compared.
     if is_planted("mirror-trusts-epochs") {
         return Ok(None);
     }
@@ -304,6 +323,7 @@ async fn first_difference(
             // Compaction at the source has removed all records in the range from `offset` on.
             high = offset;
         } else {
+            // Even with a limit of 0 bytes, the read returns one whole batch.
             let ours = job.led.replica.read_bytes(base.max(offset), 0).await?;
             let comparison = first_batch(&ours).map_or(BatchComparison::Unknown, |ours| {
                 compare_batches(&ours, &theirs, has_masks)
@@ -353,11 +373,13 @@ async fn report_divergence(
     why: &str,
 ) -> Result<Halt, Halt> {
     let led = &job.led;
+    // A deliberate bug, which the simulator must find: it truncates without permission or backup.
     if is_planted("mirror-follows-losses") {
         return Ok(led.move_end(context, offset).await);
     }
 
-    // The requests to the source used the topic's name, which may belong to a re-created topic by now.
+    // The comparison has named the topic without its id, and the source may have deleted it and
+    // created it again. Check that first: a log must not be truncated to match another topic.
     let name = led.source_name();
     let topics =
         Some(vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]);

@@ -1,4 +1,7 @@
 //! A mirror fetcher's operations on the local log of one partition: finding its end offset, and appending batches.
+//!
+//! The fetcher copies batches from another cluster, the *source*, with their offsets and leader
+//! epochs. A [`Halt`] interrupts it: for a retry, or to report a new state to the controller.
 
 use bytes::Bytes;
 
@@ -67,16 +70,21 @@ pub(super) fn append(
     let records = &records.slice(..size);
     if first.base_offset < end {
         // The source's log may start within a batch (DeleteRecords). An empty log then begins with the whole batch.
+        // Any other log would get overlapping batches, so it fails and must be copied again.
         if log.log_start_offset() < end || first.last_offset() < end {
             let why = format!("The source's batches do not continue offset {end}.");
-            return Err(led.require_truncation(Point::NOTHING, &why, false));
+            let is_allowed = false;
+            return Err(led.require_truncation(Point::NOTHING, &why, is_allowed));
         }
         log.truncate_fully_and_start_at(first.base_offset, now)?;
     }
 
-    // Clears a known gap in the log: no replica in this cluster has the records that the leader may lack.
+    // A log that has lost records to damage normally waits to get them from another replica. No
+    // replica in this cluster has the records that the leader lacks, so go on with the gap.
     log.accept_gap();
-    if log.append_as_follower(records, led.leader_epoch - 1, now)?.is_none() {
+    // Mirrored batches must have epochs below the local leader's. `None` means that the first has not.
+    let highest_epoch = led.leader_epoch - 1;
+    if log.append_as_follower(records, highest_epoch, now)?.is_none() {
         let epoch = first.partition_leader_epoch;
         return Err(
             led.fail(format!("The batch at {end} has the epoch {epoch}, above its leader's."))

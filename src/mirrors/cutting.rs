@@ -1,5 +1,8 @@
 //! A truncation that an operator or the link's settings have allowed: its extent, and the backup of the removed
 //! records, which is kept for a day.
+//!
+//! A mirror copies a topic from another cluster, the *source*. It must *cut* (truncate) local
+//! records that the source does not have, at the log's end (its tail) or at its start (its head).
 
 use crate::leading::{Halt, LedPartition};
 use crate::machine;
@@ -70,8 +73,9 @@ pub(super) fn is_alone(image: &Image, id: TopicIdPartition) -> bool {
         .is_some_and(|partition| partition.replicas.len() == 1)
 }
 
-/// Checks that no record from the offset `tail` on is in tiered storage, where nothing is
-/// truncated. The partition fails if one is, and waits while an upload is unfinished.
+/// Checks that a log may be truncated at the offset `tail`. Segments in tiered storage are never
+/// truncated. So the partition fails if an uploaded segment has records from `tail` on, and it must
+/// wait while such a segment is being uploaded.
 ///
 /// The check is repeated once all replicas have been truncated, so no former leader can finish an
 /// upload of such records unnoticed.
@@ -81,14 +85,12 @@ pub(super) fn check_uploads(
     tail: Offset,
 ) -> Result<(), Halt> {
     let Some(tier) = context.partitions.tier() else { return Ok(()) };
-    let waits = || {
-        Halt::Problem("Waiting until it is known which records are in tiered storage.".to_owned())
-    };
     let copies = tier.copies(&led.replica.id);
+    // `is_planted` switches on a deliberate bug, which the simulator must find.
     if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") {
         return Ok(());
     }
-    let copies = copies.ok_or_else(waits)?;
+    let copies = copies.ok_or_else(uploads_unknown)?;
 
     let last_affected_offset = |state| {
         copies
@@ -103,9 +105,13 @@ pub(super) fn check_uploads(
             "It would be cut at offset {tail}, but its records up to {end} are in tiered storage, where nothing is \
              cut. --stop --now keeps all, and a link with a prefix can mirror the source under another name."
         ))),
-        (None, Some(_)) => Err(waits()),
+(None, Some(_)) => Err(uploads_unknown()),
         (None, None) => Ok(()),
     }
+}
+
+fn uploads_unknown() -> Halt {
+    Halt::Problem("Waiting until it is known which records are in tiered storage.".to_owned())
 }
 
 /// Backs up the records that `cut` removes, and deletes those at the log's head. The caller may truncate the tail only
@@ -120,6 +126,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
     let now = context.partitions.deletions().stamp(&context.clock);
     let logs = context.logs.clone();
     let cutting = led.with_log_blocking(move |led, log| {
+        // Only committed records can be deleted from the head.
         if cut.head > log.view().high_watermark() {
             return Err(Halt::Problem(
                 "Waiting until enough replicas have the partition's records.".into(),
@@ -131,6 +138,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
                 "Nothing is truncated until the records can be backed up: {error}"
             ))
         })?;
+        // Tell the log manager about the folder of the backup.
         if let Some(logs) = logs {
             logs.note_folders(led.replica.log_dir(), &led.replica.name);
         }
@@ -138,6 +146,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
         log.delete_records(cut.head)?;
         let mut progress = led.progress.lock();
         progress.cut += cut.loss.total();
+        // Remember what is left to do, the tail, so that a retry makes no second backup.
         progress.begun = Some(Cut::between(log, cut.head, cut.tail));
         if let Some(path) = folder.map(|folder| folder.display().to_string()) {
             tracing::warn!(partition = %led.replica.name, start = cut.head, end = cut.tail, %path,

@@ -1,4 +1,7 @@
 //! Gives the partitions of one link that this broker leads to one fetcher for each broker of the source.
+//!
+//! A *link* describes another cluster, the *source*, from which this one mirrors topics. A fetcher
+//! is a task that copies partitions from one source broker, and a [`Job`] is one such partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -99,15 +102,16 @@ struct SourceMetadata {
 }
 
 impl SourceMetadata {
-    /// Refreshes the metadata of the topics of `partitions` if that is due, or if there is a new
-    /// topic.
+    /// Asks the source for the metadata of the topics of `partitions`, if a refresh is due or one of
+    /// the topics was not in the last request. The next refresh is due after `interval`, or sooner
+    /// after a failure.
     async fn refresh(&mut self, partitions: &[LedPartition], interval: Duration) {
         let topics: BTreeSet<_> = partitions
             .iter()
             .map(|led| (led.source_name().to_owned(), led.mirror.source_topic))
             .collect();
-        let is_covered = topics.is_subset(&self.topics);
-        if is_covered && Instant::now() < self.due_at {
+        let has_no_new_topic = topics.is_subset(&self.topics);
+        if has_no_new_topic && Instant::now() < self.due_at {
             return;
         }
 
@@ -119,10 +123,12 @@ impl SourceMetadata {
             return;
         }
 
-        let answer = self.source.metadata(Some(&names), false).await;
+        let may_create_topics = false;
+        let answer = self.source.metadata(Some(&names), may_create_topics).await;
         let pause = if answer.is_ok() { interval } else { METADATA_BACKOFF };
         match answer {
             Ok(mut metadata) => {
+                // Kafka 2.1 to 2.3 may report leader epochs that are too low.
                 Box::pin(stale_epochs::correct(&mut self.source, &mut metadata)).await;
                 // Sorted, so that `find_leader` can use a binary search.
                 metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -135,7 +141,7 @@ impl SourceMetadata {
             Err(error) => {
                 let error = self.source.with_cause(error);
                 self.failure = Some(format!("The source does not answer: {error}"));
-                if !is_covered {
+                if !has_no_new_topic {
                     // The old metadata may describe an earlier topic of the same name.
                     self.metadata = MetadataResponse::default();
                 }
@@ -152,11 +158,15 @@ impl SourceMetadata {
         self.due_at = self.due_at.min(self.asked_at + pause);
     }
 
-    /// Finds the address of the partition's leader at the source, and builds the job for its
-    /// fetcher.
+    /// The halt for a partition whose leader is not found. If the last refresh has failed, that error
+    /// is the real cause, and takes the place of `why`.
+    fn problem(&self, why: String) -> Halt {
+        Halt::Problem(self.failure.clone().unwrap_or(why))
+    }
+
+    /// Finds the partition's leader in the source's metadata. Returns that broker's address, and the
+    /// job for its fetcher.
     fn find_leader(&self, led: &LedPartition) -> Result<(String, Job), Halt> {
-        // If the last refresh failed, that error is the real cause, not the stale metadata.
-        let problem = |why: String| Halt::Problem(self.failure.clone().unwrap_or(why));
         let metadata = &self.metadata;
         let name = led.source_name();
         let index =
@@ -164,11 +174,11 @@ impl SourceMetadata {
         let topic = index.ok().and_then(|index| metadata.topics.get(index));
         let topic = match source::identify(metadata, topic, name, &led.mirror) {
             Ok(topic) => topic,
-            Err(Missing::Transient(why)) => return Err(problem(why)),
+            Err(Missing::Transient(why)) => return Err(self.problem(why)),
             Err(Missing::Permanent(why)) => return Err(led.fail(why)),
         };
 
-        let leaderless = || problem("The partition has no leader at the source.".to_owned());
+        let leaderless = || self.problem("The partition has no leader at the source.".to_owned());
         let index = topic
             .partitions
             .binary_search_by_key(&led.replica.id.partition, |partition| partition.partition_index);
@@ -207,13 +217,14 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
 /// Assigns the link's partitions to one fetcher for each source broker. The assignment is repeated
 /// whenever the metadata of either cluster may have changed.
 async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::Settings) {
+    // Signals each new image of this cluster's metadata.
     let mut shown = context.shown.subscribe();
     let interval = refresh_interval(link);
     let source = source::cluster(link, settings.clone());
     let now = Instant::now();
     let metadata = MetadataResponse::default();
     let topics = BTreeSet::new();
-    let mut view =
+    let mut source_metadata =
         SourceMetadata { source, metadata, failure: None, topics, asked_at: now, due_at: now };
 
     let shared = Arc::new(Shared {
@@ -230,28 +241,29 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
     let mut tasks = JoinSet::new();
     loop {
         let partitions = partitions_to_fetch(&context, link);
-        view.refresh(&partitions, interval).await;
+        source_metadata.refresh(&partitions, interval).await;
         let mut jobs = BTreeMap::<String, Vec<Job>>::new();
         let mut reports = Vec::new();
         for led in &partitions {
-            match view.find_leader(led) {
+            match source_metadata.find_leader(led) {
                 Ok((address, job)) => jobs.entry(address).or_default().push(job),
                 Err(halt) => {
                     led.record_halt(halt, &mut reports);
-                    view.refresh_soon(METADATA_BACKOFF);
+                    source_metadata.refresh_soon(METADATA_BACKOFF);
                 }
             }
         }
 
         assign(&shared, jobs, &mut fetchers, &mut tasks);
+        // Have the controller store the failures that `find_leader` has found.
         leading::send_reports(&context, reports).await;
 
         tokio::select! {
             biased;
             () = join_next_task(&mut tasks) => {}
-            () = shared.leaders_in_doubt.notified() => view.refresh_soon(METADATA_INTERVAL_MIN),
+            () = shared.leaders_in_doubt.notified() => source_metadata.refresh_soon(METADATA_INTERVAL_MIN),
             changed = shown.changed() => if changed.is_err() { return },
-            () = sleep_until(view.due_at) => {}
+            () = sleep_until(source_metadata.due_at) => {}
         }
     }
 }
@@ -274,6 +286,7 @@ fn assign(
 
     for (address, jobs) in jobs {
         if let Some((sender, _)) = fetchers.get(&address) {
+            // Always store the new jobs, but wake the fetcher only if they differ.
             sender.send_if_modified(|current| {
                 let is_same = current.len() == jobs.len()
                     && current.iter().zip(&jobs).all(|(current, job)| current.is_same(job));

@@ -3,6 +3,11 @@
 //! The fetcher acts as a consumer, so it gets only records below the high watermark, also of open transactions. On each
 //! new connection, a partition's log is first compared with that of the source's leader. Each fetch names that leader's
 //! epoch, so a new leader refuses it, which triggers a new comparison.
+//!
+//! The *source* is the cluster from which this one mirrors. To *halt* a partition is to leave it
+//! out of the fetches for a while, because of a problem or a report to the controller. Mirroring
+//! ends with a *graceful stop*, once all records have arrived, or with a *switch*, which also moves
+//! the source's clients to this cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +48,9 @@ use vltava_runtime::together::together;
 const WAIT_MS: i32 = 500;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
+/// The last version of Fetch that names topics, and the first that has their ids.
+const TOPIC_NAMES_VERSION: i16 = 12;
+const TOPIC_IDS_VERSION: i16 = 13;
 /// The backoff of a partition after a problem, and of the fetcher after a lost connection.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The backoff of a partition whose records could not be appended. Longer, since each attempt fetches them again.
@@ -96,7 +104,9 @@ struct Slot {
     end: Option<Offset>,
     /// The source's high watermark, once a fetch at `end` has returned one.
     source_end: Option<Offset>,
+    /// What is known of the source's log start offset.
     start: Start,
+    /// Detects that a compacted partition may have missed tombstones.
     guard: Guard,
     /// The log is not compared again before this time.
     retry_at: Instant,
@@ -135,7 +145,7 @@ struct Fetcher {
     slots: BTreeMap<TopicIdPartition, Slot>,
     /// The partitions whose next offset may differ from the one in the session.
     changed: BTreeSet<TopicIdPartition>,
-    /// The local topic ids, by source topic id and by topic name.
+    /// The local topic ids, by the topic's id and by its name at the source.
     by_id: BTreeMap<TopicId, TopicId>,
     by_name: BTreeMap<String, TopicId>,
     /// The time of the next sweep over all partitions.
@@ -170,8 +180,10 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
 
     loop {
         fetcher.update_jobs(&mut jobs);
+        // `Ok` means that the connection has ended without an error, so connect again at once.
         let Err(error) = fetcher.serve(&address, &mut jobs).await else { continue };
 
+        // The fetch session is lost with the connection. Each partition shows the error.
         fetcher.session.failed(None);
         let ids: Vec<_> = fetcher.slots.keys().copied().collect();
         for id in ids {
@@ -189,22 +201,22 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
 }
 
 impl Fetcher {
-    /// Takes over the latest list of jobs. A partition whose job has changed starts again with a
-    /// log comparison.
+    /// Takes over the latest list of jobs, the partitions to fetch. A partition whose job is new or has
+    /// changed gets a new [`Slot`], so its log is compared with the source's before it is fetched.
     fn update_jobs(&mut self, jobs: &mut watch::Receiver<Vec<Job>>) {
-        let mut before = std::mem::take(&mut self.slots);
+        let mut old_slots = std::mem::take(&mut self.slots);
         let now = Instant::now();
         for job in jobs.borrow_and_update().iter() {
             let id = job.led.replica.id;
-            let slot = match before.remove(&id) {
+            let slot = match old_slots.remove(&id) {
                 Some(slot) if slot.job.is_same(job) => slot,
-                other => Slot {
+                old_slot => Slot {
                     job: job.clone(),
                     end: None,
                     source_end: None,
                     // What is known of the source's log start holds for as long as its leader
                     // stays.
-                    start: other
+                    start: old_slot
                         .filter(|slot| slot.job.source_epoch == job.source_epoch)
                         .map_or_else(Start::default, |slot| slot.start),
                     guard: Guard::default(),
@@ -215,6 +227,7 @@ impl Fetcher {
             self.slots.insert(id, slot);
         }
 
+        // Both the partitions that have gone and the present ones must be updated in the session.
         self.changed.extend(self.asked.keys().chain(self.slots.keys()));
         self.by_id =
             self.slots.iter().map(|(id, slot)| (slot.job.source_topic, id.topic_id)).collect_map();
@@ -239,10 +252,12 @@ impl Fetcher {
         slot.job.led.record_halt(halt, &mut self.reports);
     }
 
-    /// Connects to the source broker and fetches, until the connection fails or its login expires.
+    /// Connects to the source broker and fetches in a loop. Returns `Ok` if the connection has closed
+    /// or a response was late, so that the caller connects again.
     ///
-    /// Between fetches it periodically sweeps over all partitions: it compares the logs that are
-    /// not being fetched, follows deletions, and notes the progress.
+    /// Work that visits all partitions is done only in some rounds of the loop, called sweeps. A sweep
+    /// compares the logs that are not being fetched, deletes the records that the source has deleted,
+    /// and notes the progress.
     async fn serve(
         &mut self,
         address: &str,
@@ -252,6 +267,7 @@ impl Fetcher {
         // Reads the cluster id on each connection: another cluster may have this address by now.
         let cluster = connection.ask(&MetadataRequest::default()).await?.cluster_id;
 
+        // Begin a new fetch session.
         self.session.failed(None);
         // Forces a new log comparison: the source broker may have restarted with other records in the same epoch.
         for slot in self.slots.values_mut() {
@@ -273,6 +289,7 @@ impl Fetcher {
             }
 
             if self.slots.values().all(|slot| slot.end.is_none()) {
+                // No partition can be fetched, so wait for new jobs or for the next sweep.
                 if timeout(PAUSE, jobs.changed()).await.is_ok() {
                     self.update_jobs(jobs);
                 }
@@ -338,22 +355,29 @@ impl Fetcher {
     /// changed. Sets `self.version` to the version in which it must be sent.
     fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
         // With topic ids, a re-created topic is never mistaken for the old one.
-        let has_no_ids = self.by_id.keys().next().is_some_and(TopicId::is_zero);
-        let limit = if has_no_ids { 12 } else { 13 };
-        let version = connection.version_up_to::<FetchRequest>(limit)?;
-        if std::mem::replace(&mut self.version, version) != version {
+        let lacks_topic_ids = self.by_id.keys().next().is_some_and(TopicId::is_zero);
+        let version_max = if lacks_topic_ids { TOPIC_NAMES_VERSION } else { TOPIC_IDS_VERSION };
+        let version = connection.version_up_to::<FetchRequest>(version_max)?;
+        if version != self.version {
+            // A session cannot change between topic names and ids, so begin a new one.
+            self.version = version;
             self.session.failed(None);
         }
+        // A full fetch, unlike an incremental one, lists every partition.
         if self.session.is_full() {
             self.changed.extend(self.slots.keys());
         }
 
+        // Tell the session the new position of each changed partition, or `None` to forget it. For a
+        // forgotten partition, the request needs the topic id under which it was last asked for.
         let mut wanted = Vec::new();
         let mut asked_before = BTreeMap::new();
         for id in std::mem::take(&mut self.changed) {
             asked_before.extend(self.asked.remove_entry(&id));
             let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
-            self.asked.extend(fetched.map(|(job, _)| (id, job.source_topic)));
+            if let Some((job, _)) = fetched {
+                self.asked.insert(id, job.source_topic);
+            }
             let asked = fetched.map(|(job, fetch_offset)| Asked {
                 topic: job.led.source_name().into(),
                 leader_epoch: job.source_epoch,
@@ -394,11 +418,12 @@ impl Fetcher {
         let mut bytes = 0;
         let mut received = Vec::new();
         for topic in response.responses {
-            let local_id = if self.version >= 13 {
+            let local_id = if self.version >= TOPIC_IDS_VERSION {
                 self.by_id.get(&topic.topic_id)
             } else {
                 self.by_name.get(&topic.topic)
             };
+            // A topic that was not asked for is ignored.
             let Some(&topic_id) = local_id else { continue };
             for data in topic.partitions {
                 let id = TopicIdPartition { topic_id, partition: data.partition_index };
@@ -412,8 +437,8 @@ impl Fetcher {
             }
         }
 
-        let has_moved = self.append_all(&received).await;
-        if !has_moved {
+        let has_grown = self.append_all(&received).await;
+        if !has_grown {
             sleep_until(sent_at + IDLE_FETCH_MIN).await;
         }
         let Shared { context, quota, rate, .. } = &*self.shared;
@@ -425,7 +450,7 @@ impl Fetcher {
     }
 
     /// Checks the source's answer for one partition, and returns its records if there are any to
-    /// append.
+    /// append. An answer for a partition that is not being fetched is ignored.
     async fn check_partition(
         &mut self,
         connection: &Connection,
@@ -437,6 +462,7 @@ impl Fetcher {
         let context = &self.shared.context;
 
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            // Either result is a halt: the outcome of the realignment, or the problem that ended it.
             let halt = slot.start.realign(context, connection, &slot.job, end).await;
             return Err(halt.unwrap_or_else(|halt| halt));
         }
@@ -460,6 +486,8 @@ impl Fetcher {
         }
 
         slot.records_at = Instant::now();
+        // Refuse records that the topic's tenant may not store, that may follow a missed tombstone,
+        // or that are the first with masked fields, which the controller must note before.
         if let Some(why) = context.tenants.refusal(&slot.job.led.replica, &records) {
             return Err(Halt::Problem(why));
         }
@@ -496,7 +524,8 @@ impl Fetcher {
         has_moved
     }
 
-    /// Like `halt`, with a longer backoff, because each attempt fetches the records again.
+    /// Halts a partition whose records could not be appended. Its backoff is longer than usual, because
+    /// each attempt fetches the records again.
     fn halt_with_records(&mut self, id: TopicIdPartition, halt: Halt) {
         self.halt(id, halt);
         if let Some(slot) = self.slots.get_mut(&id) {
@@ -530,6 +559,7 @@ impl Fetcher {
     async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
         let now = self.shared.context.clock.now();
         let mut halts = Vec::new();
+        // The switch over this link, if this cluster is its destination.
         let switch =
             switches::all(&self.shared.context.image()).map(|(_, switch)| switch).find(|switch| {
                 switch.link == self.shared.link
@@ -550,8 +580,10 @@ impl Fetcher {
 
             let is_draining = led.mirror.phase == Phase::Draining;
             if slot.guard.note(led, source_end, asked_at) {
+                // The time at which the partition was caught up must be stored, which any report does.
                 halts.push((*id, led.request_new_epoch(0)));
             } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
+                // A graceful stop waits for this partition, which has all records and gets no more.
                 match stopping::check_for_stop(
                     &self.shared.context,
                     connection,
@@ -581,7 +613,8 @@ impl Fetcher {
     }
 }
 
-/// Builds a Fetch request. `ids` and `former_ids` are the source's topic ids of the fetched and forgotten partitions.
+/// Builds the Fetch request that the session has planned in `outline`. `ids` has the source's topic
+/// id for each fetched partition, and `former_ids` for each partition that the session forgets.
 fn fetch_request(
     outline: Outline,
     ids: &BTreeMap<TopicIdPartition, TopicId>,
@@ -589,6 +622,7 @@ fn fetch_request(
 ) -> FetchRequest {
     let mut topics: Vec<FetchTopic> = Vec::new();
     for (id, asked) in outline.asked {
+        // Neighbouring partitions of a topic share one entry of the request.
         if topics.last().is_none_or(|last| last.topic != *asked.topic) {
             let topic_id = ids.get(&id).copied().unwrap_or_default();
             topics.push(FetchTopic {

@@ -1,4 +1,8 @@
 //! A mirrored partition that this broker leads: the work on its log, and its reports to the controller.
+//!
+//! A mirrored partition is a read-only copy of one in another cluster, the *source*. Its state,
+//! such as a failure or a pending truncation, is in the metadata ([`Stored`]). The leader changes
+//! that state by a *report*, which travels as a resource of IncrementalAlterConfigs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,13 +78,16 @@ pub(super) fn led_partitions(
             topic.registrations().filter(|(_, partition)| partition.leader == context.node_id)
         {
             let Some(replica) = context.partitions.get(&id) else { continue };
+            // The progress lives in memory, and is shared by all who work on the partition.
             let mut all_progress = Mirrors::of(context).progress.lock();
+            let stored = Arc::new(mirrors::stored(image, id.topic_id, id.partition));
+            let progress = all_progress.entry(id).or_insert_with(|| new_progress(context)).clone();
             partitions.push(LedPartition {
                 replica,
                 leader_epoch: partition.leader_epoch,
                 mirror: mirror.clone(),
-                stored: Arc::new(mirrors::stored(image, id.topic_id, id.partition)),
-                progress: all_progress.entry(id).or_insert_with(|| new_progress(context)).clone(),
+                stored,
+                progress,
             });
         }
     }
@@ -106,7 +113,8 @@ impl LedPartition {
         self.mirror.name_at_source(&self.replica.name.topic)
     }
 
-    /// Builds the report that asks the controller for a new leader epoch, of at least `epoch_min`.
+    /// Builds the report that asks the controller for a new leader epoch, of at least `epoch_min`. With
+    /// 0 it is simply the next one.
     pub(super) fn request_new_epoch(&self, epoch_min: LeaderEpoch) -> Halt {
         Halt::Report(Box::new(Stored::clone(&self.stored)), epoch_min)
     }
@@ -225,9 +233,11 @@ impl LedPartition {
     /// Handles a halt: shows a problem in the partition's progress, or adds a report for the
     /// controller to `reports`. The report also carries the progress that the next leader needs.
     pub(super) fn record_halt(&self, halt: Halt, reports: &mut Vec<AlterConfigsResource>) {
+        // After any halt, the log must pass the checks for a planned switch of clusters again.
         self.progress.lock().checked_for = None;
         match halt {
             Halt::Problem(why) => {
+                // Log only the first of a series of problems.
                 let before = self.progress.lock().problem.replace(why.clone());
                 if before.is_none() {
                     tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror cannot proceed for now");
@@ -236,6 +246,9 @@ impl LedPartition {
             Halt::Report(mut stored, epoch_min) => {
                 let mut progress = self.progress.lock();
                 progress.problem = None;
+                // The next leader needs to know: when the log was last caught up, to detect missed
+                // tombstones; where records with masked fields begin; and where the backup of the last
+                // truncation is.
                 if self.replica.settings().log.compact {
                     stored.caught_up_at = stored.caught_up_at.max(progress.caught_up.report());
                 }
@@ -268,7 +281,8 @@ pub(super) async fn send_reports(context: &Context, reports: Vec<AlterConfigsRes
     send_for_refusals(context, reports).await;
 }
 
-/// Like `send_reports`, but returns the name of each refused report, with the reason.
+/// Sends reports to the controller, and returns the resource name of each refused report with the
+/// reason. If a request fails, the remaining reports are dropped, and do not count as refused.
 pub(super) async fn send_for_refusals(
     context: &Context,
     reports: Vec<AlterConfigsResource>,

@@ -1,5 +1,13 @@
 //! Cluster mirrors on a broker (KIP-1279): the leaders of mirrored partitions copy them from another cluster.
 //!
+//! # Terms
+//!
+//! * The *source* is the other cluster. A *link* holds its address, the login and the settings.
+//! * A *graceful stop* makes a mirrored topic writable once it has all records of the source. A
+//!   *failover* does so at once, and a *failback* then mirrors in the opposite direction.
+//! * A *switch* is a planned move of the topics and their clients to the mirroring cluster.
+//! * A *report* is a leader's request to the controller to store a new state of a mirror.
+//!
 //! # The life of a mirrored batch
 //!
 //! 1. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
@@ -202,6 +210,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
     let now = context.clock.now();
     let mut partitions = Vec::new();
     for (partition, mut stored) in mirrors::all_stored(image, topic) {
+        // Do not show the backup of truncated records once it has expired.
         stored.aside.take_if(|aside| aside.until < now);
         let id = TopicIdPartition { topic_id: topic.id, partition };
         let mut status = Status { partition, stored, ..Status::default() };
@@ -217,6 +226,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
             }
         }
 
+        // This partition is ready for the graceful stop, so say what else the stop waits for.
         if mirror.phase == Phase::Draining && status.stored.stop.is_some() {
             let text = "Waiting for the other partitions, the final sync, and the source's confirmation of all end offsets.";
             status.problem = Some(text.to_owned());

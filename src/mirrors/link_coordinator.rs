@@ -2,6 +2,11 @@
 //!
 //! The live broker with the lowest id is the link coordinator, and does this work. For a moment there may be two, so
 //! the controller checks each report.
+//!
+//! A *link* describes the cluster from which this one mirrors, the *source*. In a graceful stop, a
+//! topic is *drained* once each partition has copied its last records, and is then *sealed*: abort
+//! markers end the source's transactions, and the topic becomes writable. A *report* asks the
+//! controller for such a step. The *sync* copies the groups' offsets and the settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,6 +158,7 @@ async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>)
         due_topics
             .retain(|topic| topic.is_drained() || (is_due && topic.mirror.phase != Phase::Sealing));
 
+        // Connect only when there is work. Faulty settings are reported by the fetchers' task.
         if !due_topics.is_empty() && source.is_none() {
             let settings = source::settings(context, link).await.ok();
             source = settings.map(|settings| source::cluster(link, settings));
@@ -167,10 +173,12 @@ async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>)
         {
             let why = plain_reason(&why);
             tracing::info!(link = %link.name, %why, "a request to a mirror's source failed");
+            // Connect anew next time.
             source = None;
             sleep(PAUSE_MAX).await;
         }
 
+        // Wait for new metadata or for the timeout: either starts the next check.
         let _ = timeout(PAUSE_MAX, shown.changed()).await;
         sleep(PAUSE_MIN).await;
     }
@@ -178,8 +186,9 @@ async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>)
 
 /// Asks the source about `topics`, and reports the next step of each to the controller.
 ///
-/// A topic whose end offsets equal the source's gets its last sync first. It is sealed only if the
-/// offsets are still equal afterwards. One topic's error does not hold up the others.
+/// Before a topic whose end offsets equal the source's is sealed, the sync runs for it a last time.
+/// It is sealed only if the offsets are still equal afterwards. One topic's error does not hold up
+/// the others, and the last such error is returned.
 async fn check_topics(
     context: &Context,
     source: &mut Cluster,
@@ -252,6 +261,8 @@ async fn source_ends(source: &mut Cluster, topics: impl Iterator<Item = &Topic>)
 /// * `seal` if all partitions have stopped at the source's end offsets;
 /// * `reopen`, which continues the mirroring, if they have stopped elsewhere or the source topic
 ///   is gone.
+///
+/// Returns the report that asks for this step, or `None` if there is nothing to do.
 fn next_step(
     metadata: &MetadataResponse,
     ends: &Ends,
@@ -271,6 +282,7 @@ fn next_step(
     }
 
     let Some(stops) = &topic.stops else { return Ok(None) };
+
     // Each partition caught up at a different time. A producer may have written to the source since.
     let ends = ends.as_ref().map_err(ClientError::to_string)?;
     let mut source_ends = Vec::new();
@@ -280,13 +292,17 @@ fn next_step(
             .ok_or_else(|| format!("The source returned no end offset for {partition}."))?;
         source_ends.push(*end.as_ref().map_err(ClientError::to_string)?);
     }
+
+    // A deliberate bug, which the simulator must find: the source's ends are ignored.
     if vltava_runtime::faults::is_planted("mirror-ends-not-compared") {
         source_ends = stops.iter().map(|stop| stop.at.offset).collect();
     }
+
     if !source_ends.iter().copied().eq(stops.iter().map(|stop| stop.at.offset)) {
         return Ok(Some(topic.report("reopen", None)));
     }
 
+    // The sum serves as a checksum of the offsets that were compared.
     let sum = source_ends.into_iter().fold(0, i64::wrapping_add);
     Ok(Some(topic.report("seal", Some(("ends", sum.to_string())))))
 }

@@ -1,4 +1,6 @@
-//! Notices records that the source has masked for the link's user. A switch would lose their fields for everybody.
+//! Notices records in which the source, the cluster from which this one mirrors, has masked (hidden)
+//! fields, because the link's user may not see them. If the mirror took the place of its source,
+//! these fields would be lost for everybody.
 
 use std::ops::ControlFlow;
 
@@ -24,15 +26,17 @@ fn has_masked_records(led: &LedPartition) -> bool {
     led.stored.masked_from.or(led.progress.lock().masked_from).is_some()
 }
 
-/// Searches `records`, fetched at the offset `next`, for the partition's first masked record. If it
-/// finds one, it returns a report, so that the controller stores the offset before it is appended.
+/// Searches `records`, fetched at the offset `next`, for the partition's first masked record. If
+/// there is one, the error is a report that has the controller store its offset. The records are
+/// then fetched again, and pass.
 pub(super) async fn check(
     shared: &Shared,
     led: &LedPartition,
     mut next: Offset,
     records: &Bytes,
 ) -> Result<(), Halt> {
-    // Batches are unpacked only if the source may have masked tags.
+    // Unpacking is costly, so skip it if the source masks nothing. That is known only if the link
+    // copies the setting with the masked tags, and the topic has none here.
     let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
     if (!has_tags && shared.copies_tags) || has_masked_records(led) {
         return Ok(());

@@ -1,5 +1,8 @@
 //! Links that the source opens, so that it needs no inbound port.
 //!
+//! A *link* lets one cluster, the *destination*, mirror the topics of another, the *source*.
+//! Normally the destination connects to the source.
+//!
 //! Each broker of the source keeps a few connections to each broker of the destination. It logs in there, and offers
 //! them for the link. When one is taken, the two change roles within the same TLS session: the destination logs in,
 //! and is served like a client of one listener. No bytes are passed on to any socket, so nothing else can be reached.
@@ -69,10 +72,12 @@ pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), Api
             "The destination's link needs TLS, and this listener has none.".to_owned(),
         ));
     }
+    // A request that is made on a user's behalf has no connection of that user to take over.
     if address.len() > ADDRESS_BYTES_MAX || call.session.is_on_behalf {
         return Err(ErrorCode::InvalidRequest.into());
     }
 
+    // Mark the session, so that its connection is handed to the link's pool of idle ones.
     call.session.offer.get_or_init(|| Box::new((Mirrors::of(context).offers(name), address)));
     Ok(())
 }
@@ -117,16 +122,17 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
             sleep(PAUSE).await;
         }
 
+        // The status shows the brokers as `seen`, and those that have taken an offer as `copied`.
         let results = opener.results.lock().clone();
-        let problem = brokers
-            .as_ref()
-            .err()
-            .map(|error| format!("The destination does not answer: {error}"))
-            .or_else(|| results.values().find_map(|result| result.clone().err()));
+        let problem = match &brokers {
+            Err(error) => Some(format!("The destination does not answer: {error}")),
+            Ok(_) => results.values().find_map(|result| result.clone().err()),
+        };
         let seen = running.len() as u64;
-        let copied = results.values().flatten().count() as u64;
+        let copied = results.values().filter(|result| result.is_ok()).count() as u64;
         status.note(Part::Offers, Outcome { seen, copied, problem, ..Outcome::default() });
 
+        // Release the tasks that were aborted.
         while tasks.try_join_next().is_some() {}
         // Certificates may have been renewed. The next connection reports any error.
         let security = opener.settings.route.security.clone();
@@ -174,10 +180,12 @@ impl Opener {
                 continue;
             }
             let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-            let handles = (0..IDLE_CONNECTIONS).map(|_| {
-                tasks.spawn_local(self.clone().keep_offering(address.clone(), permits.clone()))
-            });
-            running.insert(address.clone(), handles.collect());
+            let mut handles = Vec::new();
+            for _ in 0..IDLE_CONNECTIONS {
+                let offering = self.clone().keep_offering(address.clone(), permits.clone());
+                handles.push(tasks.spawn_local(offering));
+            }
+            running.insert(address.clone(), handles);
         }
     }
 
@@ -189,6 +197,7 @@ impl Opener {
         let image = self.context.image();
         let endpoint =
             image.cluster.broker(context.node_id).and_then(|broker| broker.endpoint(&name));
+        // The context holds the running listeners as weak references without their type.
         let spec = context
             .serving
             .lock()
@@ -221,7 +230,9 @@ impl Opener {
         let offer = OfferQuestion { link: self.link.name.clone(), address };
         let opened =
             timeout(OPENING_MAX, Box::pin(questions::offer(&self.settings, to, &offer))).await;
-        Ok((opened.map_err(|_| ClientError::Timeout("It does not answer.".to_owned()))??, spec))
+        let stream =
+            opened.map_err(|_| ClientError::Timeout("It does not answer.".to_owned()))??;
+        Ok((stream, spec))
     }
 
     /// Keeps one idle connection to the destination's broker at `to`. When the destination takes
@@ -230,6 +241,7 @@ impl Opener {
     async fn keep_offering(self: Rc<Self>, to: String, permits: Arc<Semaphore>) {
         let mut served = JoinSet::new();
         while let Ok(permit) = permits.clone().acquire_owned().await {
+            // Release the tasks of connections that have ended.
             while served.try_join_next().is_some() {}
             let offered = self.offer(&to).await;
             let result = offered.as_ref().map(drop).map_err(|error| format!("{to}: {error}"));
@@ -243,7 +255,8 @@ impl Opener {
                 }
             };
 
-            // The destination takes the connection by sending one byte.
+            // The destination takes the connection by sending one byte. An offer that is not taken in
+            // time is dropped, and replaced by a new one.
             if let Ok(Ok(_)) = timeout(OFFER_LIFETIME + PAUSE, stream.read_u8()).await {
                 let opener = self.clone();
                 served.spawn_local(relayed(async move {

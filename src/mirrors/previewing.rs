@@ -1,5 +1,8 @@
 //! Previews how many records topics would lose if their mirror were started, or, where no link is named, recovered. It
 //! changes nothing.
+//!
+//! A mirror is a copy of a topic of another cluster, the *source*. Starting one on an existing
+//! topic, or recovering a failed one, truncates the records that the source does not have.
 
 use crate::cutting::{self, Cut};
 use crate::requests::{Entries, invalid};
@@ -35,6 +38,7 @@ pub(super) async fn preview_topics(
             applies.then_some(topic)
         })
         .collect();
+    // Only a start needs the source. No topic is given an explicit name there.
     let asked: Vec<_> = topics.iter().flatten().map(|topic| (&*topic.name, None)).collect();
     let mut opened = None;
     if !is_recovery && !asked.is_empty() {
@@ -51,25 +55,28 @@ pub(super) async fn preview_topics(
     Ok(previews)
 }
 
-/// The number of records that each partition would lose by a start from `source`, or by a recovery
-/// if there is no `source`. The number is empty for partitions that other brokers lead.
+/// Lists how many offsets each partition would lose by a start from `source`, or by a recovery if
+/// there is no `source`. The entry `N` has the total for partition N, and `N:parts` divides it into
+/// the log's start and end. The total is empty for a partition that another broker leads.
 async fn preview_topic(
     context: &Context,
     image: &Image,
     topic: &TopicImage,
     source: Option<&mut Opened>,
 ) -> Result<Entries, ApiError> {
-    let kept: Vec<_> = match source {
+    // The state that each partition would get, which says what it may keep.
+    let truncate = true;
+    let planned: Vec<_> = match source {
         Some(source) => source.plan(context, image, &topic.name).await?.keep,
         None => mirrors::all_stored(image, topic)
             .into_iter()
-            .map(|(_, stored)| stored.recovered(true))
+            .map(|(_, stored)| stored.recovered(truncate))
             .collect(),
     };
 
     let ids: Vec<_> = topic.registrations().map(|(id, _)| id).collect();
     let mut entries = Entries::new();
-    for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(kept) {
+    for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(planned) {
         let Some(keep) = keep else { continue };
         let is_alone = cutting::is_alone(image, id);
         let loss = match context.partitions.get(&id).filter(|replica| replica.leads()) {
@@ -83,7 +90,9 @@ async fn preview_topic(
         let number = id.partition;
         let total = loss.map(|loss| loss.total().to_string());
         entries.push((number.to_string(), Some(total.unwrap_or_default())));
-        entries.extend(loss.map(|loss| (format!("{number}:parts"), Some(loss.encode()))));
+        if let Some(loss) = loss {
+            entries.push((format!("{number}:parts"), Some(loss.encode())));
+        }
     }
     Ok(entries)
 }

@@ -1,5 +1,9 @@
 //! Answers IncrementalAlterConfigs and DescribeConfigs for the resources of cluster mirrors (`protocol::mirrors`).
 //!
+//! A mirror is a read-only copy of a topic of another cluster, the *source*, which a *link*
+//! describes. A *switch* moves topics and their clients to the mirroring cluster, and a *fence*
+//! makes the source's topic refuse writes. A *report* is a broker's message about a mirror's state.
+//!
 //! | request | permissions |
 //! |---|---|
 //! | list, describe | DescribeConfigs on the cluster |
@@ -101,6 +105,7 @@ async fn try_alter(
                 Err(code) => refused.push(refusal(&resource, &code.into())),
             }
         }
+        // A link writes with the rights of its owner, which a change makes the caller.
         for resource in resources.iter_mut() {
             link_sync::owner::stamp(call, resource);
         }
@@ -111,7 +116,8 @@ async fn try_alter(
         if is_start && call.session.kind == ListenerKind::Broker {
             *resources = Box::pin(plan_starts(&call.context, resources, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
-            // No broker has validated the source or the nodes for this direct request, so it needs cluster permission.
+            // The request has reached a controller directly, so no broker has checked its plan against
+            // the source. Only another node may send such a request.
             call.check_cluster(&permissions::ALTER_PARTITION).await?;
         }
     } else {
@@ -127,6 +133,7 @@ async fn try_alter(
 /// Checks the caller's permissions for one resource, by the table in the module's documentation.
 async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
     let action = if resource.resource_type == TOPIC { entry_of(resource, ACTION) } else { None };
+    // To open a mirrored topic for writes is a step of a switch.
     if resource.resource_type == SWITCH || action == Some("open") {
         return switching::authorize(call).await;
     }
@@ -140,6 +147,7 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
         return Ok(());
     }
     call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name).await?;
+    // Mirroring into the schemas topic could unmask any field, so it needs the right to see them all.
     call.check_schemas_topic(&permissions::LIFT_TAG, name).await?;
 
     let is_start = entry_of(resource, ACTION) == Some("start");
@@ -176,7 +184,8 @@ async fn plan_starts(
     Ok(planned_starts)
 }
 
-/// Extends a request to start a mirror with the planning results that the controller needs.
+/// Builds the request to the controller that starts a mirror: the user's request `resource`, with
+/// the `plan` that this broker has made by asking the source.
 fn planned(
     context: &Context,
     image: &Image,
@@ -184,36 +193,39 @@ fn planned(
     plan: source::Plan,
 ) -> AlterConfigsResource {
     let name = resource.resource_name.as_str();
-    let given = |key: &str, default: &str| entry_of(resource, key).unwrap_or(default).to_owned();
-    let factor = context.config.load().added_replication_factor().to_string();
-    let facts = [
+    let default_factor = context.config.load().added_replication_factor().to_string();
+    let factor = entry_of(resource, "replication.factor").unwrap_or(&default_factor);
+    let mut entries = vec![
         ("plan", plan.mirror.encode()),
         ("partitions", plan.partitions.to_string()),
         ("topic.id", image.topics.id(name).unwrap_or_default().to_string()),
-        ("replication.factor", given("replication.factor", &factor)),
-        (TRUNCATE, given(TRUNCATE, "false")),
+        ("replication.factor", factor.to_owned()),
+        (TRUNCATE, entry_of(resource, TRUNCATE).unwrap_or("false").to_owned()),
     ];
 
     let switch = entry_of(resource, switch::SWITCH);
-    let partitions = plan.keep.into_iter().map(|mut stored| {
+    for mut stored in plan.keep {
         // A switch removes no old records: the topic's own retention has kept them so far.
         if switch.is_some() {
             stored.keep_from = None;
         }
-        ("partition", stored.encode())
-    });
+        entries.push(("partition", stored.encode()));
+    }
+    if let Some(id) = switch {
+        entries.push((switch::SWITCH, id.to_owned()));
+    }
+    if plan.keeps_id {
+        entries.push(("new.id", plan.mirror.source_topic.to_string()));
+    }
 
-    let facts = facts
-        .into_iter()
-        .chain(partitions)
-        .chain(switch.map(|id| (switch::SWITCH, id.to_owned())))
-        .chain(plan.keeps_id.then(|| ("new.id", plan.mirror.source_topic.to_string())));
     let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
-    let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
+    let entries =
+        entries.into_iter().map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
     resource_with((TOPIC, name), "start", entries)
 }
 
-/// Refuses while the cluster has Apache Kafka nodes: they would accept writes to a mirrored topic.
+/// Asks every other node which software it runs, and refuses if one runs Apache Kafka, as during a
+/// migration. Such a node would accept writes to a mirrored topic.
 async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let config = context.config.load_full();
     let broker_listener = config.inter_broker_listener_name();
@@ -221,11 +233,13 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     // Includes fenced brokers: one that still runs is unfenced without registering again, so the controller cannot
     // refuse it.
     let brokers = image.cluster.brokers.values().map(|node| {
-        (node.id, node.endpoint(&broker_listener), &context.brokers.connections, !node.fenced)
+        let must_answer = !node.fenced;
+        (node.id, node.endpoint(&broker_listener), &context.brokers.connections, must_answer)
     });
     // Controllers need not answer, because a controller stays registered after it is gone.
     let controllers = image.cluster.controllers.values().map(|node| {
-        (node.id, node.endpoint(&controller_listener), &context.controller.connections, false)
+        let must_answer = false;
+        (node.id, node.endpoint(&controller_listener), &context.controller.connections, must_answer)
     });
 
     let nodes: Vec<_> = brokers.chain(controllers).collect();
@@ -239,7 +253,9 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
                 pool.connection(&host_port(&endpoint.host, endpoint.port)).await.ok()?;
             identity::is_vltava(&connection).await.ok()
         };
-        let text = match tokio::time::timeout(IDENTITY_TIMEOUT, asking).await.ok().flatten() {
+
+        let is_vltava = tokio::time::timeout(IDENTITY_TIMEOUT, asking).await.ok().flatten();
+        let text = match is_vltava {
             Some(false) => format!("Node {id} runs Apache Kafka, which has no cluster mirrors."),
             None if must_answer => format!("Broker {id} does not answer. It may run Apache Kafka."),
             _ => continue,
@@ -259,8 +275,10 @@ pub(super) async fn describe(
     let are_previews = resources.len() <= TOPICS_MAX
         && resources.iter().all(|resource| resource.resource_type == PREVIEW);
     let mut unknown_tags = UnknownTags::default();
-    let answers = match resources.as_slice() {
+
+    let answered = match resources.as_slice() {
         [resource] if resource.resource_type == SWITCH => {
+            // The question and its answer travel as JSON, in a tagged field of the request and the response.
             let answer =
                 match request.unknown_tags.get(tag::SWITCH).and_then(|json| decode(json).ok()) {
                     Some(question) => Box::pin(switching::answer(call, question)).await,
@@ -273,13 +291,15 @@ pub(super) async fn describe(
         [resource] => Ok(vec![entries(call, resource).await]),
         _ => Err(invalid(ASK_ALONE)),
     };
-    let answers = answers.unwrap_or_else(|error| vec![Err(error); resources.len()]);
+    // An error of the whole request is repeated for each resource.
+    let answers = answered.unwrap_or_else(|error| vec![Err(error); resources.len()]);
 
     let mut results = Vec::new();
     for (resource, answer) in request.resources.into_iter().zip(answers) {
+        let error = answer.as_ref().err();
         results.push(DescribeConfigsResult {
-            error_code: answer.as_ref().err().map_or(0, |error| error.code.code()),
-            error_message: answer.as_ref().err().map(|error| error.text().to_owned()),
+            error_code: error.map_or(0, |error| error.code.code()),
+            error_message: error.map(|error| error.text().to_owned()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name,
             configs: config_results(answer.unwrap_or_default()),
@@ -317,40 +337,57 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
     let context = &*call.context;
     let name = resource.resource_name.as_str();
     let image = context.image();
-    let mut entries = Entries::new();
     call.check_cluster(&permissions::DESCRIBE_CONFIGS).await?;
 
-    let is_wanted = |other: &str| name.is_empty() || name == other;
     match resource.resource_type {
-        LINK => {
-            for link in mirrors::links(&image).into_iter().filter(|link| is_wanted(&link.name)) {
-                let listed = link.settings.iter().filter(|(key, _)| *key != OWNER);
-                entries.extend(listed.map(|(key, value)| {
-                    (format!("{}:{key}", link.name), (!is_secret(key)).then(|| value.clone()))
-                }));
-            }
-        }
-        TOPIC => {
-            let named = image
-                .topics
-                .by_name(name)
-                .and_then(|topic| Some((topic, mirrors::mirror_of(&image, topic.id)?)));
-            let all = name.is_empty().then(|| mirrors::mirrors(&image));
-            for (topic, mirror) in named.into_iter().chain(all.into_iter().flatten()) {
-                let described = crate::describe(context, &image, topic, mirror);
-                entries.push((described.topic.clone(), Some(described.mirror.encode())));
-                entries.extend(described.partitions.iter().map(|status| {
-                    (format!("{}:{}", described.topic, status.partition), Some(status.encode()))
-                }));
-            }
-        }
+        LINK => Ok(link_entries(&image, name)),
+        TOPIC => Ok(topic_entries(context, &image, name)),
         REPORT => {
             let unknown = format!("There is no cluster mirror '{name}'.");
             let link = mirrors::link(&image, name)
                 .ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
-            entries = link_sync::entries(context, &link);
+            Ok(link_sync::entries(context, &link))
         }
-        _ => return Err(invalid("This resource type cannot be described.")),
+        _ => Err(invalid("This resource type cannot be described.")),
     }
-    Ok(entries)
+}
+
+/// The settings of the link `name`, or of all links if it is empty, as entries `link:key`. Secrets
+/// have no value.
+fn link_entries(image: &Image, name: &str) -> Entries {
+    let mut entries = Entries::new();
+    for link in mirrors::links(image) {
+        if !name.is_empty() && link.name != name {
+            continue;
+        }
+        for (key, value) in link.settings.iter().filter(|(key, _)| *key != OWNER) {
+            let value = if is_secret(key) { None } else { Some(value.clone()) };
+            entries.push((format!("{}:{key}", link.name), value));
+        }
+    }
+    entries
+}
+
+/// The state of the mirrored topic `name`, or of all if it is empty: one entry for each topic, and
+/// one `topic:partition` for each of its partitions.
+fn topic_entries(context: &Context, image: &Image, name: &str) -> Entries {
+    let mut topics = Vec::new();
+    if let Some(topic) = image.topics.by_name(name)
+        && let Some(mirror) = mirrors::mirror_of(image, topic.id)
+    {
+        topics.push((topic, mirror));
+    }
+    if name.is_empty() {
+        topics.extend(mirrors::mirrors(image));
+    }
+
+    let mut entries = Entries::new();
+    for (topic, mirror) in topics {
+        let described = crate::describe(context, image, topic, mirror);
+        entries.push((described.topic.clone(), Some(described.mirror.encode())));
+        entries.extend(described.partitions.iter().map(|status| {
+            (format!("{}:{}", described.topic, status.partition), Some(status.encode()))
+        }));
+    }
+    entries
 }

@@ -1,6 +1,11 @@
 //! The work on mirrored partitions that needs no source: truncations, and the markers of a stop.
 //!
 //! Each truncation or marker write follows from the metadata and the log alone, so a later leader can repeat it.
+//!
+//! A mirrored partition copies one of another cluster, the *source*. It is truncated if it has
+//! records that the source lacks. When mirroring stops, it is *sealed*: abort markers end the
+//! source's transactions. A [`Halt`] is the result of a step: a problem to wait for, or a *report*
+//! that has the controller store the partition's new state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +56,7 @@ pub(super) async fn run(context: Arc<Context>) {
         let is_waiting = is_busy && reports.is_empty();
         leading::send_reports(&context, reports).await;
 
+        // Back off while passes bring no progress. New metadata ends the extra pause early.
         extra_pause =
             if is_waiting { (extra_pause + PAUSE / 10).min(PAUSE_MAX) } else { Duration::ZERO };
         if is_busy {
@@ -78,8 +84,8 @@ async fn step(context: &Context, led: &LedPartition) -> Option<Halt> {
 }
 
 /// Truncates the records that the source does not share, which are those outside `keep`, and waits
-/// until all followers have done so. The partition fails if it would lose records without
-/// permission.
+/// until all followers have done so. The partition fails if it would lose records, and neither the
+/// operator nor the link's settings have allowed that (`may_cut`).
 ///
 /// Each call takes one step, and returns the report or the problem that results from it.
 async fn truncate_unshared(
@@ -92,7 +98,7 @@ async fn truncate_unshared(
     let cut = led.with_log(move |_, log| Ok(Cut::keeping(log, keep, keep_from, is_alone))).await?;
     let lost = cut.loss.total();
     let end = cut.end;
-    let unmatched = led.replica.unmatched_followers(led.leader_epoch, end);
+    let unmatched_followers = led.replica.unmatched_followers(led.leader_epoch, end);
     cutting::check_uploads(context, led, cut.tail)?;
 
     if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
@@ -100,6 +106,8 @@ async fn truncate_unshared(
             "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
         )));
     }
+
+    // The source may hide masked fields from the link, so a new copy could be worse than this one.
     let is_masked = masks::settings_of(&context.image(), &led.replica.name.topic).is_some();
     if cut.loss.is_whole && is_masked && !led.link(context).is_on(REPLACE_MASKED) {
         return Err(led.fail(format!(
@@ -110,16 +118,18 @@ async fn truncate_unshared(
 
     // Resets the caught-up time, which described the log before this truncation.
     led.progress.lock().caught_up = CaughtUp::default();
+    // Back up the records first.
     cutting::begin(context, led, cut).await?;
     if cut.tail < end {
         return Ok(led.move_end(context, cut.tail).await);
     }
 
     // Nothing is left to truncate here. Once the followers agree, clear the pending truncation.
-    match unmatched {
+    match unmatched_followers {
         Some(nodes) if nodes.is_empty() => {
             let Stored { stop, aside, .. } = Stored::clone(&led.stored);
-            Ok(Halt::Report(Box::new(Stored { stop, aside, ..Stored::default() }), 0))
+            let cleared = Stored { stop, aside, ..Stored::default() };
+            Ok(Halt::Report(Box::new(cleared), 0))
         }
         nodes => Err(Halt::Problem(format!(
             "Waiting until the replicas on brokers {:?} have compared their logs.",
@@ -148,7 +158,8 @@ async fn seal(context: &Context, led: &LedPartition) -> Result<Halt, Halt> {
         stop.own_epoch.saturating_add(EPOCH_JUMP).min(LeaderEpoch::MAX / 2)
     };
     let stop = Some(Stop { is_sealed: true, ..stop });
-    Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), epoch_min))
+    let sealed = Stored { stop, ..Stored::clone(&led.stored) };
+    Ok(Halt::Report(Box::new(sealed), epoch_min))
 }
 
 /// Writes the abort markers that end mirroring. Returns the stop position once all are written and
@@ -156,7 +167,8 @@ async fn seal(context: &Context, led: &LedPartition) -> Result<Halt, Halt> {
 fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
     let epochs = log.view().epochs();
     let end = log.log_end_offset();
-    // Checks the stored stop offset: this leader may have more records than the leader that reported it.
+    // The stop position must be stored before any marker is written. Report it if there is none, or
+    // if this leader has other mirrored records than the leader that has reported it.
     let stop = match &led.stored.stop {
         Some(stop)
             if machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset =>
@@ -166,6 +178,7 @@ fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop,
         _ => return Err(led.stop(log)),
     };
 
+    // A producer that has got its markers needs no more, so each call finds only the remaining ones.
     let mut producers: Vec<_> = log
         .active_producers()
         .map(|(id, entry)| (id, machine::abort_marker_epochs(entry)))
@@ -190,8 +203,10 @@ fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop,
             log.flush(log.log_end_offset(), now)?;
         }
     }
-    Err(Halt::Problem(match appends.into_iter().find_map(|append| append.result?.err()) {
+
+    let why = match appends.into_iter().find_map(|append| append.result?.err()) {
         Some(error) => error.text().to_owned(),
         None => "Waiting until enough replicas have the last records.".to_owned(),
-    }))
+    };
+    Err(Halt::Problem(why))
 }

@@ -1,4 +1,7 @@
 //! The source cluster of a link: how to connect to it, and the plan for a topic that begins to be mirrored from it.
+//!
+//! A mirror is a read-only copy of a topic of another cluster, the *source*. A *link* holds that
+//! cluster's address, the login and the settings. It may give its topics a *prefix* in this cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link::{Link, OPENED_BY};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
-use vltava_protocol::types::list_items;
+use vltava_protocol::types::{TopicId, list_items};
 use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
 use vltava_requests::api::context::Context;
 
@@ -29,7 +32,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(3);
 /// The most addresses that are tried at once.
 const ADDRESSES_TRIED_MAX: usize = 32;
 
-/// Loads the link's security settings and the files that they name. The error contains no secret.
+/// Builds the TLS and SASL settings for connections to the source, and loads the files that they
+/// name. `aws` is the broker's identity for Amazon MSK's IAM login. The error contains no secret.
 fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, String> {
     let setting = |key: &str| match key {
         // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
@@ -49,7 +53,8 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
     }
 
     if protocol.starts_with("SASL") && msk::is_asked(&setting) {
-        // The host name of a source that opens the link is only its own claim.
+        // The IAM login signs for the source's host, which must be on the broker's list. If the source
+        // opens the link, its host name is only its own claim, so no host is allowed.
         let hosts = if link.get(OPENED_BY).is_none() {
             config.mirror_aws_hosts().to_vec()
         } else {
@@ -124,6 +129,7 @@ pub(super) async fn connect_to_any(
 ) -> Result<Cluster, ClientError> {
     let mut attempts = JoinSet::new();
     for address in list_items(link.bootstrap()).take(ADDRESSES_TRIED_MAX) {
+        // With a time limit of zero, the client does not retry.
         let mut cluster = cluster_at(address, settings.clone()).within(Duration::ZERO);
         attempts.spawn_local(async move {
             match Box::pin(cluster.any()).await {
@@ -138,6 +144,7 @@ pub(super) async fn connect_to_any(
         match ended {
             Ok(Ok(cluster)) => return Ok(cluster),
             Ok(Err(error)) => last_error = error,
+            // The attempt's task has panicked or was cancelled.
             Err(_) => {}
         }
     }
@@ -162,8 +169,9 @@ pub(super) fn find<'a>(
     identify(metadata, listed(metadata, name), name, mirror)
 }
 
-/// Like [`find`], for a caller that has looked the `topic` up itself, under its `name` at the
-/// source.
+/// Checks that `topic`, which the caller has looked up in the source's `metadata` under `name`, is
+/// the topic that `mirror` has begun with: in the same cluster, and with the same id. An id of zero
+/// is unknown, and matches any.
 pub(super) fn identify<'a>(
     metadata: &MetadataResponse,
     topic: Option<&'a MetadataResponseTopic>,
@@ -206,9 +214,10 @@ fn answered<'a>(
     let code = topic
         .and_then(|topic| ErrorCode::from_code(topic.error_code))
         .unwrap_or(ErrorCode::UnknownTopicOrPartition);
-    let refusal =
-        || ApiError::new(code, format!("The source returned {} for '{name}'.", code.name()));
-    topic.filter(|topic| topic.error_code == 0).ok_or_else(refusal)
+    match topic {
+        Some(topic) if topic.error_code == 0 => Ok(topic),
+        _ => Err(ApiError::new(code, format!("The source returned {} for '{name}'.", code.name()))),
+    }
 }
 
 /// The plan for starting a topic's mirror.
@@ -258,29 +267,31 @@ impl Opened {
         let unknown = format!("There is no cluster mirror '{link}'.");
         let link = mirrors::link(image, link)
             .ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+        // Where the source opens the connections, it has the link too, but mirrors nothing over it.
         if link.is_offer() {
             return Err(refused(
                 "This end of the link only opens connections: ask the destination.".to_owned(),
             ));
         }
 
-        let names: BTreeMap<_, _> = names
-            .iter()
-            .map(|&(name, given)| Ok((name.to_owned(), source_name(image, &link, name, given)?)))
-            .collect::<Result<_, ApiError>>()?;
+        let mut source_names = BTreeMap::new();
+        for &(name, given) in names {
+            source_names.insert(name.to_owned(), source_name(image, &link, name, given)?);
+        }
 
         let settings = settings(context, &link)
             .await
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
         let mut source = cluster(&link, settings);
         let metadata = source
-            .metadata(Some(&Vec::from_iter(names.values().cloned())), false)
+            .metadata(Some(&Vec::from_iter(source_names.values().cloned())), false)
             .await
             .map_err(|error| source_error(source.with_cause(error)))?;
-        Ok(Self { link, source, metadata, mirrored: None, names })
+        Ok(Self { link, source, metadata, mirrored: None, names: source_names })
     }
 
-    /// The topics that the source has itself mirrored, possibly more than those opened. One request fetches all.
+    /// The source's own mirrors, present and stopped, by topic name. They tell which records two topics
+    /// share. The source is asked only once: for one topic if only one is planned, and else for all.
     pub(super) async fn mirrored(&mut self) -> Result<&BTreeMap<String, Described>, ClientError> {
         if self.mirrored.is_none() {
             let only = match self.metadata.topics.as_slice() {
@@ -288,6 +299,7 @@ impl Opened {
                 _ => None,
             };
             let mirrored = match vltava_client::mirrors::stored(&mut self.source, only).await {
+                // Apache Kafka has no mirrors.
                 Err(ClientError::Unsupported(_)) => Vec::new(),
                 Err(ClientError::Api(error))
                     if error.code == ErrorCode::ClusterAuthorizationFailed =>
@@ -297,17 +309,15 @@ impl Opened {
                 }
                 answer => answer?,
             };
-            self.mirrored = Some(
-                mirrored
-                    .into_iter()
-                    .map(|described| (described.topic.clone(), described))
-                    .collect_map(),
-            );
+            let by_name =
+                mirrored.into_iter().map(|described| (described.topic.clone(), described));
+            self.mirrored = Some(by_name.collect_map());
         }
         Ok(self.mirrored.get_or_insert_default())
     }
 
-    /// Plans which records one topic keeps when its mirror starts. `starting` adds the rest of the plan.
+    /// Plans the start of the mirror for the local topic `name`: its source, its number of partitions
+    /// and, if it exists already, the records that it may keep. `starting` adds the settings.
     pub(super) async fn plan(
         &mut self,
         context: &Context,
@@ -326,7 +336,11 @@ impl Opened {
             link: self.link.name.clone(),
             source_cluster: self.metadata.cluster_id.clone().unwrap_or_default(),
             source_topic: theirs.topic_id,
-            source_name: self.link.prefix().map(|_| source_name.clone()),
+            source_name: if self.link.prefix().is_some() {
+                Some(source_name.clone())
+            } else {
+                None
+            },
             ..Mirror::default()
         };
 
@@ -375,11 +389,17 @@ fn source_name(
     Ok(earlier.unwrap_or_else(|| without_prefix.to_owned()))
 }
 
+/// Whether `mirror` copies, or has copied, the topic `id` of `cluster`.
+fn is_mirror_of(mirror: &Mirror, cluster: &str, id: TopicId) -> bool {
+    mirror.source_cluster == cluster && mirror.source_topic == id
+}
+
 /// Adds to `plan` which records the existing topic `ours` shares with the source, and so may keep.
 /// `theirs` is the source's own mirror state of its topic.
 ///
 /// The shared part ends at the last stop of a mirror between the two topics, in either direction.
-/// Without such a stop they share nothing.
+/// Without such a stop they share nothing. Each start of a mirror gets a higher *generation* than
+/// both clusters know, so the higher generation tells which cluster has the last stop.
 async fn plan_shared_records(
     context: &Context,
     image: &Image,
@@ -397,10 +417,7 @@ async fn plan_shared_records(
     }
 
     let their_generation = theirs.as_ref().map_or(-1, |theirs| theirs.mirror.generation);
-    let is_from = |mirror: &Mirror, cluster: &str, id| {
-        mirror.source_cluster == cluster && mirror.source_topic == id
-    };
-    let theirs = theirs.filter(|theirs| is_from(&theirs.mirror, &context.cluster_id, ours.id));
+    let theirs = theirs.filter(|theirs| is_mirror_of(&theirs.mirror, &context.cluster_id, ours.id));
     if theirs.as_ref().is_some_and(|theirs| theirs.mirror.phase != Phase::Stopped) {
         return Err(refused(format!("The source mirrors '{name}' from here: stop that first.")));
     }
@@ -412,13 +429,14 @@ async fn plan_shared_records(
     // Without an id, the source's topic may be another one of the same name.
     let cluster = plan.mirror.source_cluster.as_str();
     let id = plan.mirror.source_topic;
-    let had_same_source =
-        our_mirror.is_some_and(|our_mirror| is_from(&our_mirror, cluster, id) && !id.is_zero());
+    let had_same_source = our_mirror
+        .is_some_and(|our_mirror| is_mirror_of(&our_mirror, cluster, id) && !id.is_zero());
     let stops: Vec<Stored> = match theirs {
-        // An earlier mirror's stop offsets count only if the other cluster's topic has not been mirrored into since.
+        // A failback: the source's topic was last a mirror of this one.
         Some(theirs) if their_generation > our_generation => {
             theirs.partitions.into_iter().map(|status| status.stored).collect()
         }
+        // A restart: this topic was last a mirror of the source's.
         _ if had_same_source && our_generation > their_generation => {
             mirrors::all_stored(image, ours).into_iter().map(|(_, stored)| stored).collect()
         }

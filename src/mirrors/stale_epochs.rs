@@ -1,4 +1,5 @@
-//! Finds the leader epochs of a source whose Metadata is older than version 9 (Kafka 2.1 to 2.3).
+//! Finds the leader epochs of a source, a cluster from which this one mirrors, if its Metadata is
+//! older than version 9 (Kafka 2.1 to 2.3).
 //!
 //! Those releases report too low an epoch during a reassignment, and Kafka's clients then send none. A mirror needs the
 //! epoch to notice each new leader, so it probes the leader, which refuses every epoch below its own as fenced.
@@ -29,6 +30,7 @@ pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataRespons
         return;
     }
 
+    // Group the reported epochs by leader, let each leader correct its own, and write them back.
     let mut leaders = BTreeMap::<NodeId, Epochs>::new();
     for topic in &metadata.topics {
         for partition in topic
@@ -62,12 +64,13 @@ pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataRespons
     }
 }
 
-/// Raises each of the `epochs` one by one, until the `leader` no longer refuses it as fenced.
+/// Raises each of the `epochs` by one at a time, until the `leader` no longer refuses it with
+/// `FENCED_LEADER_EPOCH`. OffsetForLeaderEpoch serves only as the probe: its offsets are ignored.
 async fn probe_epochs(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientError> {
-    let mut doubtful: BTreeSet<String> = epochs.keys().cloned().collect();
+    let mut topics_to_probe: BTreeSet<String> = epochs.keys().cloned().collect();
     for _ in 0..STEPS_MAX {
         let mut topics = Vec::new();
-        for topic in std::mem::take(&mut doubtful) {
+        for topic in std::mem::take(&mut topics_to_probe) {
             let partitions = epochs
                 .get(&topic)
                 .into_iter()
@@ -93,7 +96,7 @@ async fn probe_epochs(leader: &Connection, epochs: &mut Epochs) -> Result<(), Cl
                 topic_epochs
                     .entry(answer.partition)
                     .and_modify(|epoch| *epoch = epoch.saturating_add(1));
-                doubtful.insert(topic.topic.clone());
+                topics_to_probe.insert(topic.topic.clone());
             }
         }
     }

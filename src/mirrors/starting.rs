@@ -1,4 +1,8 @@
 //! Plans the start of many topics over one connection to the source: their settings, and the reasons to refuse them.
+//!
+//! A mirror is a read-only copy of a topic of another cluster, the *source*, which a *link*
+//! describes. A link may give its topics a *prefix* here. A topic with *masks* hides the fields that
+//! its schemas tag as sensitive, so it needs these schemas before its first record is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,20 +62,23 @@ pub(super) async fn plan_all(
         let planned = opened.plan(context, image, name).await;
         plans.push(planned.and_then(|mut plan| {
             let source_name = plan.mirror.name_at_source(name).to_owned();
-            // The source's own mirror of the topic, if it has copied it from a further cluster.
-            let further = mirrored.get(&source_name);
-            check_renaming(context, &opened.link, name, &plan.mirror, &live, further)?;
+            // The source's own mirror state of the topic, if it has itself copied it from another cluster.
+            let upstream = mirrored.get(&source_name);
+            check_renaming(context, &opened.link, name, &plan.mirror, &live, upstream)?;
 
-            let theirs = match answer.topics.remove(&source_name) {
-                Some(settings) => settings,
-                None => Err(ClientError::Protocol("The source returned no settings.".to_owned())),
-            };
-            let theirs = theirs.map_err(source_error)?;
+            let theirs = answer
+                .topics
+                .remove(&source_name)
+                .unwrap_or_else(|| {
+                    Err(ClientError::Protocol("The source returned no settings.".to_owned()))
+                })
+                .map_err(source_error)?;
             check_storage(&source_name, &theirs, &opened.link)?;
             if rules.copies_masks(&theirs) {
                 let incomplete = lacking.as_ref().map(|lacking| &lacking.incomplete);
                 check_masks(name, &theirs, config.has_authorizer(), incomplete)?;
             }
+            // Generation 0 means that neither topic has been a mirror before.
             if plan.mirror.generation == 0 && opened.link.is_on(SCHEMAS) {
                 check_conflicts(
                     name,
@@ -94,16 +101,18 @@ pub(super) async fn plan_all(
                 check_encryption(name, key, config.log_encryption_key())?;
             }
             plan.settings = rules.first(&theirs);
+
             // The new topic gets the source's id, unless the id may have been in use here, or it
             // names objects in a bucket that both clusters may share.
-            plan.keeps_id = plan.mirror.source_cluster != context.cluster_id
-                && plan.mirror.source_name.is_none()
-                && further
-                    .is_none_or(|further| further.mirror.source_cluster != context.cluster_id)
-                && remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str()))
-                    .is_none();
+            let is_from_here = plan.mirror.source_cluster == context.cluster_id
+                || upstream
+                    .is_some_and(|upstream| upstream.mirror.source_cluster == context.cluster_id);
+            let is_renamed = plan.mirror.source_name.is_some();
+            let uses_bucket =
+                remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str())).is_some();
+            plan.keeps_id = !is_from_here && !is_renamed && !uses_bucket;
             plan.mirror.generation =
-                further.map_or(0, |further| further.mirror.generation.saturating_add(1));
+                upstream.map_or(0, |upstream| upstream.mirror.generation.saturating_add(1));
             Ok(plan)
         }));
     }
@@ -121,28 +130,29 @@ pub(super) fn live_names(image: &Image, link: &str) -> BTreeMap<String, String> 
 /// On a link with a prefix, refuses a second copy of a topic, an internal topic, and a topic whose
 /// records would go round in a circle under ever longer names.
 ///
-/// `live` has the result of [`live_names`], and `further` the source's own mirror state of the
-/// topic.
+/// `live` has the local names of the link's topics, by their names at the source. `upstream` is the
+/// source's own mirror state of the topic, if it has copied it from another cluster.
 fn check_renaming(
     context: &Context,
     link: &Link,
     name: &str,
     mirror: &Mirror,
     live: &BTreeMap<String, String>,
-    further: Option<&Described>,
+    upstream: Option<&Described>,
 ) -> Result<(), ApiError> {
     let Some((prefix, theirs)) = link.prefix().zip(mirror.source_name.as_ref()) else {
         return Ok(());
     };
 
     let is_from_here = |mirror: &Mirror| mirror.source_cluster == context.cluster_id;
-    let further =
-        further.map(|further| &further.mirror).filter(|further| further.phase != Phase::Stopped);
+    let upstream = upstream
+        .map(|upstream| &upstream.mirror)
+        .filter(|upstream| upstream.phase != Phase::Stopped);
     // An earlier name with this link's prefix shows that the records have passed through here.
     let is_circular = is_from_here(mirror)
-        || further.is_some_and(|further| {
-            is_from_here(further)
-                || further.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix))
+        || upstream.is_some_and(|upstream| {
+            is_from_here(upstream)
+                || upstream.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix))
         });
 
     let why = match live.get(theirs).filter(|other| *other != name) {
@@ -209,9 +219,9 @@ fn check_masks(
     has_authorizer: bool,
     incomplete: Result<&BTreeSet<String>, &String>,
 ) -> Result<(), ApiError> {
-    let why = match incomplete
-        .map(|subjects| subjects.iter().find(|subject| uses_subject(name, theirs, subject)))
-    {
+    let lacking_subject = incomplete
+        .map(|subjects| subjects.iter().find(|subject| uses_subject(name, theirs, subject)));
+    let why = match lacking_subject {
         _ if !has_authorizer => format!(
             "this cluster has no authorizer. To mirror it without masks, name {MASKED_TAGS} in \
              mirror.topic.properties.exclude."

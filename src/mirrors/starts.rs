@@ -3,6 +3,10 @@
 //! A start offset that moves while one leader answers on one connection is a deletion, by retention or by an operator.
 //! One that is found after a reconnection may be data loss. A deletion is followed only if the link syncs the retention
 //! settings, and the source's retain as much as the local ones.
+//!
+//! The *source* is the cluster from which this one mirrors, and the *link* has the settings for it.
+//! A link *follows losses* if it may truncate records that the source has lost. A [`Halt`]
+//! interrupts the fetching of a partition, for a retry or for a report to the controller.
 
 use std::collections::BTreeMap;
 
@@ -97,6 +101,7 @@ impl Start {
         let start = self.seen;
         if start > self.decided {
             let has_moved = self.found.is_some_and(|found| start > found);
+            // `is_planted` switches on a deliberate bug, which the simulator must find.
             if is_planted("mirror-adopts-start")
                 || (has_moved && policies.follows(context, connection, led).await?)
             {
@@ -160,6 +165,7 @@ impl Start {
                 log.retain_as_of(as_of, now)?;
             }
             let is_empty = log.log_start_offset() == log.log_end_offset();
+            // A compacted log or an open transaction cannot do without the missed records.
             Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
         });
         let (is_empty, needs_every_record) = inspecting.await?;
@@ -174,11 +180,13 @@ impl Start {
             )));
         }
 
-        let halt = if is_empty
+        // `is_planted` switches on a deliberate bug, which the simulator must find. If the source has
+        // reported a start on this connection before, the start was seen to move, which is a deletion.
+        let restarts_at_source_start = is_empty
             || is_planted("mirror-adopts-start")
             || (self.found.is_some()
-                && Policies::default().follows(context, connection, led).await?)
-        {
+                && Policies::default().follows(context, connection, led).await?);
+        let halt = if restarts_at_source_start {
             led.move_end(context, start).await
         } else if needs_every_record {
             let why = format!("{why} They may have had tombstones, or the end of a transaction.");
@@ -192,6 +200,7 @@ impl Start {
             Halt::Problem(why.clone())
         };
 
+        // A new mirror that simply begins at the source's start has missed nothing.
         if end > 0 {
             tracing::warn!(partition = %led.replica.name, %why, "the mirror has missed records");
             led.progress.lock().missed += start - end;
@@ -213,6 +222,7 @@ impl Start {
         let led = &job.led;
         let view = job.led.replica.view().await?;
         let start = view.log_start_offset();
+        // Nothing is missing unless the source's log starts before the local one.
         if !(0..start).contains(&self.seen) {
             return Ok(None);
         }
@@ -229,6 +239,7 @@ impl Start {
                 break;
             }
         }
+        // No batch lies before the local start, so the missing offsets hold no records.
         let Some(written_at) = written_at else { return Ok(None) };
 
         let ours = Retention::from_log_config(&led.replica.settings().config);
@@ -237,17 +248,20 @@ impl Start {
         if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
             return Ok(Some(start - self.seen));
         }
+
         let why = format!(
             "It lacks the offsets {} to {}, which the source has and its retention keeps. Check the retention here.",
             self.seen,
             start - 1
         );
-        Err(led.require_truncation(Point::NOTHING, &why, false))
+        let is_allowed = false;
+        Err(led.require_truncation(Point::NOTHING, &why, is_allowed))
     }
 }
 
-/// Adds the source's log start offsets to the plan for the existing topic `name`, if the link would delete the older
-/// records.
+/// Adds the source's log start offsets to the plan for the existing topic `name`, as the offsets
+/// from which its partitions keep their records. That is left out if the topic will go on with its
+/// own retention settings, and so may keep older records than the source does.
 pub(super) async fn plan_start_offsets(
     context: &Context,
     image: &Image,
@@ -256,6 +270,7 @@ pub(super) async fn plan_start_offsets(
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
     let keeps_nothing = plan.keep.iter().all(|stored| stored.keep == Some(Point::NOTHING));
+    // `is_planted` switches on a deliberate bug, which the simulator must find.
     if keeps_nothing || is_planted("mirror-adopts-start") {
         return Ok(());
     }
@@ -268,7 +283,9 @@ pub(super) async fn plan_start_offsets(
         let theirs = Retention::from_response(
             source.ask(&Retention::describe_request(plan.mirror.name_at_source(name))).await?,
         );
-        if !theirs.is_some_and(|theirs| ours.after_copy(theirs, &link).keeps_less(ours)) {
+        let will_keep_less =
+            theirs.is_some_and(|theirs| ours.after_copy(theirs, &link).keeps_less(ours));
+        if !will_keep_less {
             return Ok(());
         }
     }
@@ -278,7 +295,8 @@ pub(super) async fn plan_start_offsets(
         .take(plan.keep.len())
         .map(|number| (TopicPartition::new(name, number), EARLIEST))
         .collect_map();
-    let mut starts = offsets::list_offsets(source, &times, 0).await?;
+    let read_uncommitted = 0;
+    let mut starts = offsets::list_offsets(source, &times, read_uncommitted).await?;
     for (stored, partition) in plan.keep.iter_mut().zip(times.keys()) {
         let start = starts.remove(partition).ok_or_else(|| {
             ClientError::Protocol(format!("The source returned no start offset for {partition}."))

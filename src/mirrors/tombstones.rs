@@ -1,6 +1,9 @@
 //! Fails a compacted partition that may have missed a tombstone, or the marker of a transaction.
 //!
 //! [`vltava_replicas::tombstones`] has the rule. This file knows how long a mirror has been behind.
+//!
+//! A mirror copies a partition from another cluster, the *source*. Compaction there removes a
+//! tombstone after `delete.retention.ms`. A mirror that is behind for longer keeps the deleted key.
 
 use tokio::time::{Duration, Instant};
 
@@ -119,6 +122,7 @@ impl Guard {
         records: &[u8],
     ) -> Result<(), Halt> {
         let now = context.clock.now();
+        // An empty log has no key whose tombstone it could miss, so its time starts now.
         if is_empty(led) {
             *self = Self { theirs: self.theirs, ..Self::new(led, now) };
             // Reports the caught-up time before the first record: a later report would interrupt the initial mirroring.
@@ -126,6 +130,7 @@ impl Guard {
             return if is_due { Err(led.request_new_epoch(0)) } else { Ok(()) };
         }
 
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         if end_of_gaps(records, end).is_none()
             || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones")
         {
@@ -137,8 +142,11 @@ impl Guard {
             match self.theirs.filter(|(asked_at, _)| asked_at.elapsed() < SETTINGS_CACHE_TIME) {
                 Some((_, theirs)) => theirs,
                 None => {
-                    let theirs = asking::retention(connection, led.source_name()).await?;
-                    self.theirs.insert((Instant::now(), theirs.unwrap_or(ours))).1
+                    // If the source does not show its settings, assume that they equal the local ones.
+                    let theirs =
+                        asking::retention(connection, led.source_name()).await?.unwrap_or(ours);
+                    self.theirs = Some((Instant::now(), theirs));
+                    theirs
                 }
             };
 

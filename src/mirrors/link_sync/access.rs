@@ -1,4 +1,9 @@
-//! Copies ACLs and quotas. A copy is removed when its original is gone (`origins`).
+//! Copies ACLs and quotas from the cluster that this one mirrors, the *source*. A copy is removed
+//! when its original is gone (`origins`).
+//!
+//! A *grant* is an ALLOW ACL, and a *denial* a DENY ACL. A *group* is a group of users here, not of
+//! consumers. Unlike Kafka, Vltava can apply an ACL to the members of a group or role, and it
+//! stores the membership in a role as an ACL too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,15 +42,16 @@ struct SourceAcls {
     /// copied.
     ineffective_denials: Vec<Acl>,
     /// Whether either cluster applies ACLs for groups and roles to their members.
-    groups_count: bool,
+    applies_user_groups: bool,
 }
 
-/// Reads the source's ACLs, and finds those to copy and the denials that will not hold here.
+/// Reads the source's ACLs. Finds those to copy, and the denials that will have no effect in this
+/// cluster: because they are not copied, or are for a group or role that lacks members here.
 async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
     let has_groups = round.context.config.load().authorizer_groups_enable();
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
-    let groups_count =
+    let applies_user_groups =
         has_groups || (names_groups && Box::pin(may_have_groups(&mut round.source)).await?);
 
     let image = round.context.image();
@@ -60,10 +66,11 @@ async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientErr
     let filter = round.link.filter("acls");
     let mut wanted = Vec::new();
     let mut ineffective_denials = Vec::new();
+    // Memberships in roles and rights to masked fields are never copied.
     for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none() && !acl.is_of_tags()) {
         // A denial for a role holds only for those who have the role here too.
         let holds_here = has_groups && !incomplete_roles.contains(&acl.principal);
-        if groups_count && acl.is_group_denial() && !holds_here {
+        if applies_user_groups && acl.is_group_denial() && !holds_here {
             ineffective_denials.push(acl.clone());
         }
         if machine::is_acl_wanted(&acl, &filter) {
@@ -73,7 +80,7 @@ async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientErr
             ineffective_denials.push(acl);
         }
     }
-    Ok(SourceAcls { wanted, ineffective_denials, groups_count })
+    Ok(SourceAcls { wanted, ineffective_denials, applies_user_groups })
 }
 
 /// Compares the source's items, `theirs`, with `ours`. Returns the items to copy, and the copies to
@@ -85,11 +92,8 @@ async fn differences<T>(
     ours: Vec<T>,
     identify: fn(&T) -> String,
 ) -> Result<(Vec<T>, Vec<T>), String> {
-    let by_fingerprint = |items: Vec<T>| -> BTreeMap<String, T> {
-        items.into_iter().map(|item| (fingerprint(identify(&item).as_bytes()), item)).collect_map()
-    };
-    let mut theirs = by_fingerprint(theirs);
-    let mut ours = by_fingerprint(ours);
+    let mut theirs = by_fingerprint(theirs, identify);
+    let mut ours = by_fingerprint(ours, identify);
 
     let [missing, gone] = round
         .trace(part, &theirs.keys().cloned().collect(), &ours.keys().cloned().collect())
@@ -99,11 +103,20 @@ async fn differences<T>(
     Ok((missing, gone))
 }
 
+fn by_fingerprint<T>(items: Vec<T>, identify: fn(&T) -> String) -> BTreeMap<String, T> {
+    items.into_iter().map(|item| (fingerprint(identify(&item).as_bytes()), item)).collect_map()
+}
+
+/// Encodes all fields of an ACL, which together identify it.
+fn encode_acl(acl: &Acl) -> String {
+    encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]))
+}
+
 /// Copies the source's ACLs that the link's filter selects, and removes the copies whose original
 /// is gone. The order of the changes makes sure that this cluster never allows more than the
 /// source.
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
-    let SourceAcls { wanted, ineffective_denials, groups_count } =
+    let SourceAcls { wanted, ineffective_denials, applies_user_groups } =
         read_source_acls(round).await.map_err(at_source)?;
     let image = round.context.image();
     let filter = round.link.filter("acls");
@@ -114,15 +127,15 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         .filter(|acl| machine::is_acl_wanted(acl, &filter))
         .map(|acl| Acl::clone(acl))
         .collect();
-    let identify =
-        |acl: &Acl| encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]));
-    let (missing, mut gone) = differences(round, Part::Acls, wanted, ours, identify).await?;
+
+    let (missing, mut gone) = differences(round, Part::Acls, wanted, ours, encode_acl).await?;
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
 
     // Creates DENY ACLs first: an ALLOW without the DENY that narrows it would allow more than the source does.
     create_acls(round, &denials).await?;
     if round.outcome.problem.is_some() {
+        // A denial may be missing, so nothing else is changed in this round.
         return Ok(());
     }
 
@@ -142,10 +155,11 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
     }
     grants.retain(|grant| {
-        let denial =
-            ineffective_denials.iter().find(|denial| machine::narrows(denial, grant, groups_count));
+        let denial = ineffective_denials
+            .iter()
+            .find(|denial| machine::narrows(denial, grant, applies_user_groups));
         if let Some(denial) = denial {
-            round.fail(&grant.resource_name, why_held_back(denial, groups_count));
+            round.fail(&grant.resource_name, why_held_back(denial, applies_user_groups));
         }
         denial.is_none()
     });
@@ -153,9 +167,9 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
 }
 
 /// Explains why a grant that `denial` restricts is not copied.
-fn why_held_back(denial: &Acl, groups_count: bool) -> String {
+fn why_held_back(denial: &Acl, applies_user_groups: bool) -> String {
     let name = &denial.resource_name;
-    if groups_count && denial.is_group_denial() {
+    if applies_user_groups && denial.is_group_denial() {
         format!(
             "The DENY entry of {} on '{name}' restricts this grant, and would not hold here. It needs \
              authorizer.groups.enable, the filter's consent, and for a role the source's members.",
@@ -177,7 +191,8 @@ async fn create_acls(round: &mut Round<'_>, acls: &[Acl]) -> Ended {
     Ok(())
 }
 
-/// Copies the source's client quotas value by value, and removes the copies whose original is gone.
+/// Copies the source's client quotas, and removes the copies whose original is gone. Each limit of
+/// an entity, such as a user's `producer_byte_rate`, is compared and copied by itself.
 pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
     let described =
         quotas::describe(&mut round.source, &Default::default()).await.map_err(at_source)?;
@@ -189,6 +204,7 @@ pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
         .client_quotas
         .iter()
         .map(|(entity, values)| (QuotaEntity::clone(entity), QuotaMap::clone(values)));
+
     let theirs = machine::single_quotas(theirs);
     let ours = machine::single_quotas(ours);
     let entities: BTreeSet<_> = theirs.iter().map(|(entity, ..)| entity).collect();

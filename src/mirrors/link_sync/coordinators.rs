@@ -1,5 +1,8 @@
 //! The requests of the offset sync to the group coordinators of either cluster: lists groups, and reads and writes
 //! their offsets.
+//!
+//! A cluster that mirrors topics from another also copies the committed offsets of consumer groups
+//! and share groups, so that they can go on where they were.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,39 +115,41 @@ pub(super) async fn read(
     names: &[String],
     wanted: Wanted<'_>,
 ) -> Result<OffsetsByGroup, ClientError> {
-    let mut found = OffsetsByGroup::new();
+    let mut offsets_by_group = OffsetsByGroup::new();
     if names.is_empty() {
-        return Ok(found);
+        return Ok(offsets_by_group);
     }
 
     let version = cluster.any().await?.version_of::<OffsetFetchRequest>()?;
     if wanted.kind == Kind::Consumer && version >= MANY_GROUPS_VERSION {
         let mut pause = Pause::until(cluster.deadline());
-        let mut open = names.to_vec();
-        while !open.is_empty() {
-            read_many(cluster, &open, wanted, &mut found).await?;
+        let mut remaining = names.to_vec();
+        while !remaining.is_empty() {
+            read_many(cluster, &remaining, wanted, &mut offsets_by_group).await?;
             // Ask again for the groups without a result, and for those with a retriable error.
-            open.retain(|name| {
-                found
+            remaining.retain(|name| {
+                offsets_by_group
                     .get(name)
                     .is_none_or(|result| result.as_ref().is_err_and(ClientError::is_retriable))
             });
-            if !open.is_empty() && !pause.again().await {
+            if !remaining.is_empty() && !pause.again().await {
                 break;
             }
         }
     } else {
+        // Share groups and old brokers need one request for each group.
         for name in names {
             let offsets = match wanted.kind {
                 Kind::Consumer => offsets::committed(cluster, name, None).await,
                 Kind::Share => read_share(cluster, name).await,
             };
-            found.insert(name.clone(), offsets);
+            offsets_by_group.insert(name.clone(), offsets);
         }
     }
 
     let results = names.iter().map(|name| {
-        let mut offsets = match found.remove(name) {
+        let mut offsets = match offsets_by_group.remove(name) {
+            // No coordinator has answered for the group before the deadline.
             None => Err(ClientError::api(ErrorCode::CoordinatorNotAvailable.code(), None)),
             Some(Err(error)) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
                 Ok(Offsets::new())
@@ -161,18 +166,20 @@ pub(super) async fn read(
     Ok(results.collect_map())
 }
 
-/// Reads the offsets of many groups, with one request per coordinator. Unreachable coordinators' groups are omitted.
+/// Reads the offsets of the groups `names` into `offsets_by_group`, with one OffsetFetch for each
+/// coordinator. The groups of a coordinator that cannot be reached are left out, for a retry.
 async fn read_many(
     cluster: &mut Cluster,
     names: &[String],
     wanted: Wanted<'_>,
-    found: &mut OffsetsByGroup,
+    offsets_by_group: &mut OffsetsByGroup,
 ) -> Result<(), ClientError> {
     let request = FindCoordinatorRequest { coordinator_keys: names.to_vec(), ..Default::default() };
     let mut by_address: BTreeMap<String, Vec<OffsetFetchRequestGroup>> = BTreeMap::new();
     for coordinator in cluster.ask(&request).await?.coordinators {
         if coordinator.error_code != 0 {
-            found.insert(coordinator.key, Err(ClientError::api(coordinator.error_code, None)));
+            offsets_by_group
+                .insert(coordinator.key, Err(ClientError::api(coordinator.error_code, None)));
             continue;
         }
         let group = OffsetFetchRequestGroup {
@@ -191,7 +198,7 @@ async fn read_many(
             OffsetFetchRequest { groups, require_stable: wanted.is_stable, ..Default::default() };
         let Ok(response) = connection.send(&request, version).await else { continue };
         for group in response.groups {
-            found.insert(group.group_id.clone(), offsets_in(&group, wanted.topics));
+            offsets_by_group.insert(group.group_id.clone(), offsets_in(&group, wanted.topics));
         }
     }
     Ok(())
@@ -218,6 +225,23 @@ async fn read_share(cluster: &mut Cluster, name: &str) -> Result<Offsets, Client
     Ok(offsets)
 }
 
+/// Sets the start offsets of the share group `name`. Fails with the first partition's error.
+async fn write_share(
+    cluster: &mut Cluster,
+    name: &str,
+    offsets: &Offsets,
+) -> Result<(), ClientError> {
+    let starts = offsets
+        .iter()
+        .map(|(partition, committed)| (partition.clone(), committed.offset))
+        .collect_map();
+    let errors = groups::alter_share_offsets(cluster, name, &starts).await?;
+    match errors.into_iter().next() {
+        Some((_, error)) => Err(error),
+        None => Ok(()),
+    }
+}
+
 /// Commits `offsets` for the group `name`, marked with their `origin`. Returns false if the
 /// coordinator refuses because the group has members, or is of another kind.
 pub(super) async fn write(
@@ -228,14 +252,7 @@ pub(super) async fn write(
     origin: Option<u32>,
 ) -> Result<bool, ClientError> {
     let written = match kind {
-        Kind::Share => {
-            let starts = offsets
-                .iter()
-                .map(|(partition, committed)| (partition.clone(), committed.offset))
-                .collect_map();
-            let refused = groups::alter_share_offsets(cluster, name, &starts).await;
-            refused.and_then(|errors| errors.into_iter().try_for_each(|(_, error)| Err(error)))
-        }
+        Kind::Share => write_share(cluster, name, offsets).await,
         Kind::Consumer => {
             let mut positions = Positions::new();
             let mut metadata = BTreeMap::new();
@@ -243,18 +260,16 @@ pub(super) async fn write(
                 positions.insert(partition.clone(), (committed.offset, committed.leader_epoch));
                 metadata.insert(partition.clone(), committed.metadata.clone());
             }
+
+            // A commit without a member id succeeds only if the group has no members.
             let committer = Committer::default();
-            let commit = async |cluster: &mut Cluster| {
-                offsets::commit_once(
-                    cluster,
-                    name,
-                    &committer,
-                    (&positions, &metadata),
-                    origin_tags(origin),
-                )
+            cluster
+                .retry(async |cluster: &mut Cluster| {
+                    let offsets = (&positions, &metadata);
+                    offsets::commit_once(cluster, name, &committer, offsets, origin_tags(origin))
+                        .await
+                })
                 .await
-            };
-            cluster.retry(commit).await
         }
     };
 

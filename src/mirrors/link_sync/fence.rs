@@ -1,5 +1,8 @@
 //! Prevents the mirror sync from writing while this broker's metadata is stale.
 //!
+//! The sync copies offsets and settings from another cluster in rounds, on one broker, which is
+//! called the link coordinator.
+//!
 //! A broker that is cut off from the controller still believes that it is the link coordinator, and that its topics are
 //! mirrored. Another broker may have finished stopping them. The group coordinators cannot detect that, so the
 //! controller confirms the state first.
@@ -42,20 +45,21 @@ impl Fence {
     /// again.
     pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
         let now = Instant::now();
-        let mut due = BTreeMap::new();
+        let mut unconfirmed = BTreeMap::new();
         for (topic, mirror) in topics.iter().copied() {
             if self.valid_until.get(&topic.id).is_none_or(|end| *end <= now) {
-                due.entry(topic.id).or_insert_with(|| mirror.encode());
+                unconfirmed.entry(topic.id).or_insert_with(|| mirror.encode());
             }
         }
 
-        for chunk in Vec::from_iter(due).chunks(BATCH) {
+        for chunk in Vec::from_iter(unconfirmed).chunks(BATCH) {
             let resources = chunk.iter().map(|(id, state)| {
                 let state = [("state", Some(state.clone()))];
                 resource_with((REPORT, &id.to_string()), "confirm", state)
             });
             let request = alter_request(resources.collect());
 
+            // Set before the request, so that it also stays set if the caller's timeout cancels this.
             self.is_closed = true;
             let Ok(Ok(answer)) = timeout(CONFIRM_TIMEOUT, context.controller.send(request)).await
             else {

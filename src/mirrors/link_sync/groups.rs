@@ -1,5 +1,10 @@
 //! Syncs the committed offsets of groups, up to the records that have been mirrored.
 //!
+//! This cluster (`here`) mirrors topics from another, the *source*, and copies the offsets of its
+//! consumer and share groups in *rounds*. A *failover* makes a mirrored topic writable at once, a
+//! *graceful stop* after all records have arrived, and a *failback* reverses the direction. A
+//! *switch* is a planned move of all clients to the mirroring cluster.
+//!
 //! Offsets also come back for this cluster's own topics that the source mirrors, since a group may read them there.
 //!
 //! A failback truncates a log and refills it with other records. Earlier committed offsets beyond the truncation point
@@ -36,10 +41,14 @@ fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
         .collect()
 }
 
+/// Whether a failback has left truncation points for the topic in the metadata.
+fn has_truncation_points(image: &Image, topic: &TopicImage) -> bool {
+    mirrors::cut(image, topic.id, 0).is_some()
+}
+
 /// Whether all logs of a failback are truncated, and the groups' offsets are not rewound yet.
 pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
-    mirrors::cut(image, topic.id, 0).is_some()
-        && aligned(image, topic).len() == topic.partitions.len()
+    has_truncation_points(image, topic) && aligned(image, topic).len() == topic.partitions.len()
 }
 
 /// Removes the offsets of topics whose mirror state has changed: after a stop they belong to this cluster's consumers.
@@ -86,10 +95,12 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
     ceilings
 }
 
-/// Rewinds this cluster's committed offsets that are beyond their [`ceilings`]. Once that has
+/// Moves back those committed offsets of this cluster's groups that lie beyond the offset at which
+/// their log was truncated or failed over. Such a group would otherwise skip records. Once that has
 /// succeeded for all groups, the controller is told to forget the truncation points.
 ///
-/// `written` tells which offsets the sync has copied itself.
+/// `written` tells which offsets the sync has copied itself, and `fence` has the controller confirm
+/// a topic's state before each write.
 pub(super) async fn rewind(
     context: &Context,
     link: &Link,
@@ -119,6 +130,9 @@ pub(super) async fn rewind(
                     Err(_) => Offsets::new(),
                 };
                 keep_current(context, fence, &topics_by_name, &mut changes).await?;
+
+                // `Ok(false)` means that the group has members. The other groups are still rewound, and the
+                // first error is returned at the end.
                 let done = if changes.is_empty() {
                     ours.map(|_| true)
                 } else {
@@ -134,10 +148,10 @@ pub(super) async fn rewind(
     }
     outcome?;
 
-    let done = topics
+    let rewound_topics = topics
         .iter()
         .filter(|mirrored| awaits_rewind(&image, &mirrored.0) && is_current(context, mirrored));
-    let reports = done.map(|(topic, mirror)| {
+    let reports = rewound_topics.map(|(topic, mirror)| {
         let generation = [("generation", Some(mirror.generation.to_string()))];
         resource_with((REPORT, &topic.id.to_string()), "rewound", generation)
     });
@@ -180,13 +194,13 @@ async fn arrived(
     let mut arrived = BTreeMap::new();
     for chunk in topics.chunks(BATCH) {
         let names: Vec<_> = chunk.iter().map(|(topic, _)| topic.name.to_string()).collect();
+        // The response is not needed: the request makes the client learn the leaders.
         round.here.metadata(Some(&names), false).await.map_err(in_this_cluster)?;
 
         // Offsets synced beyond a truncation point would be mistaken for old ones, and rewound.
-        let is_ready = |topic: &TopicImage| {
-            mirrors::cut(&image, topic.id, 0).is_none() || awaits_rewind(&image, topic)
-        };
-        let ready = chunk.iter().filter(|(topic, _)| is_ready(topic));
+        let ready = chunk.iter().filter(|(topic, _)| {
+            !has_truncation_points(&image, topic) || awaits_rewind(&image, topic)
+        });
         let stored = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect_map();
         let times =
             stored.keys().map(|partition| (partition.clone(), offsets::LATEST)).collect_map();
@@ -219,7 +233,8 @@ async fn arrived(
                         "The partition's last records are not committed yet.",
                     );
                 }
-                // Caps the offset at the mirror's stop, whose abort markers have advanced the last stable offset.
+                // The stop's abort markers have advanced the last stable offset, so go back to the offset
+                // of the stop, or to the start of the first transaction that it has aborted.
                 let firsts = stop.aborted.iter().map(|(_, first)| *first);
                 end = firsts.fold(end.min(stop.at.offset), Offset::min);
             }
@@ -280,10 +295,12 @@ pub(super) async fn copy(
 
     let topics = round.confirmed(mirrored).await?;
     let filter = round.link.filter("groups");
+    // The last round must read stable offsets: none that an open transaction may still change.
     let is_stable = round.occasion == RoundReason::GracefulStop;
     let mut listed = Listed::new();
     let mut outcome =
         coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
+
     if is_stable {
         // A group whose coordinator is moving may be missing from the source's list, so local groups are listed too.
         let mut local = Listed::new();
@@ -293,19 +310,21 @@ pub(super) async fn copy(
         listed.entry(kind).or_default().extend(local.remove(&kind).unwrap_or_default());
     }
 
-    let (own, source) = own_topics(round).await?;
-    for (topics, is_back) in [(&topics, false), (&own, true)] {
+    // The second pass brings back the offsets of groups that read this cluster's topics at the source.
+    let (own_topics, source_id) = own_topics(round).await?;
+    for (topics, is_back) in [(&topics, false), (&own_topics, true)] {
         if topics.is_empty() {
             continue;
         }
         let arrived = arrived(round, topics, is_back).await?;
-        let origin = coordinators::origin(&source, is_back);
+        let origin = coordinators::origin(&source_id, is_back);
         let renamed = topics
             .iter()
             .map(|mirrored| (name_at_source(mirrored), &*mirrored.0.name))
             .collect_map();
         let scope = Scope { renamed, topics: by_name(topics), arrived, is_back, origin };
         let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
+
         // Offsets that the source has copied from this cluster must not come back.
         let except = Some(coordinators::origin(&round.context.cluster_id, !is_back));
         for (kind, groups) in listed.clone() {
@@ -316,20 +335,22 @@ pub(super) async fn copy(
         }
     }
 
-    let is_settled = |topic: &Mirrored| {
-        is_current(round.context, topic)
-            && mirrors::cut(&round.context.image(), topic.0.id, 0).is_none()
+    let is_unchanged_and_rewound = |mirrored: &Mirrored| {
+        let (topic, _) = mirrored;
+        is_current(round.context, mirrored) && !has_truncation_points(&round.context.image(), topic)
     };
-    if is_stable && !mirrored.iter().all(is_settled) {
+    if is_stable && !mirrored.iter().all(is_unchanged_and_rewound) {
         return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
     }
     outcome
 }
 
-/// Decides which offsets `group` gets here, given those that it has at the source and here. Offsets
-/// that are equal already are noted in `written`, as copies.
+/// Decides which offsets `group` gets here, given those that it has at the source (`theirs`) and
+/// here (`ours`). Offsets that are equal already are noted in `written`, as copies.
 ///
-/// After this cluster has handed its clients over to the source, all local offsets count as copies.
+/// An offset that is only a copy follows the source backwards too, while one that a local consumer
+/// has committed only moves forwards. `has_handed_over` says that a switch has moved this cluster's
+/// clients to the source: all local offsets then count as copies.
 fn offset_changes(
     scope: &Scope<'_>,
     group: &str,
@@ -347,7 +368,8 @@ fn offset_changes(
         let ours = ours.get(&partition).map(|committed| committed.offset);
         let generation = generation(&scope.topics, &partition);
         let last_copied = written.get(group, &partition, generation);
-        // An offset of an own topic comes back once. After that it may have been reset here on purpose.
+        // An offset in one of this cluster's own topics is copied back only once. If the local one
+        // differs afterwards, it may have been reset here on purpose.
         if scope.is_back && last_copied == Some(their_offset.offset) {
             continue;
         }
@@ -371,6 +393,7 @@ async fn copy_groups(
     wanted: Wanted<'_>,
     written: &mut Written,
 ) -> Ended {
+    // The source knows the topics by its own names.
     let topics = &scope.renamed.keys().cloned().collect();
     let found = coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await;
     let mut theirs = BTreeMap::new();
@@ -405,6 +428,7 @@ async fn copy_groups(
         let theirs = theirs.remove(&group).unwrap_or_default();
         let mut changes = offset_changes(scope, &group, theirs, &ours, has_handed_over, written);
         if !scope.is_back {
+            // Drop the offsets of topics that have stopped being mirrored since the round began.
             keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
         }
         if changes.is_empty() {
@@ -426,6 +450,8 @@ async fn copy_groups(
                 }
                 round.outcome.copied += 1;
             }
+            // The group has members here. That is an error only if a switch is about to move the
+            // source's consumers, which need their offsets.
             Ok(false) if switch.as_ref().is_some_and(|switch| switch.terms.moves_clients) => {
                 round.fail(
                     &group,

@@ -120,26 +120,32 @@ pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
 /// Whether `denial` may refuse something that `grant` allows. `has_groups`: whether either cluster applies ACLs for
 /// groups and roles to their members.
 pub(super) fn narrows(denial: &Acl, grant: &Acl, has_groups: bool) -> bool {
-    let covers = |wide: &Acl, other: &Acl| match wide.pattern_type {
-        PREFIXED => other.resource_name.starts_with(wide.resource_name.as_str()),
-        _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
-    };
-    // Anybody may be in a group.
-    let may_match_anyone =
-        |acl: &Acl| acl.principal == "User:*" || (has_groups && is_group_or_role(&acl.principal));
-
     let resources_overlap = denial.resource_type == grant.resource_type
-        && (covers(denial, grant) || covers(grant, denial));
+        && (covers_name(denial, grant) || covers_name(grant, denial));
     if !resources_overlap {
         return false;
     }
 
-    let principals_overlap =
-        denial.principal == grant.principal || may_match_anyone(denial) || may_match_anyone(grant);
+    let principals_overlap = denial.principal == grant.principal
+        || may_match_anyone(denial, has_groups)
+        || may_match_anyone(grant, has_groups);
     let operations_overlap = denial.operation == grant.operation
         || [denial.operation, grant.operation].contains(&ALL)
         || IMPLIED.contains(&denial.operation);
     principals_overlap && operations_overlap
+}
+
+/// Whether the resource pattern of `wide` matches the resource name of `other`.
+fn covers_name(wide: &Acl, other: &Acl) -> bool {
+    match wide.pattern_type {
+        PREFIXED => other.resource_name.starts_with(wide.resource_name.as_str()),
+        _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
+    }
+}
+
+/// Whether an ACL may apply to any user. Anybody may be a member of a group or role.
+fn may_match_anyone(acl: &Acl, has_groups: bool) -> bool {
+    acl.principal == "User:*" || (has_groups && is_group_or_role(&acl.principal))
 }
 
 /// One value of a quota: its entity, its name and its limit.

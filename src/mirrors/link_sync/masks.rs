@@ -1,4 +1,8 @@
 //! The sync's work for masked topics: schemas for readers that wait, and the consent to a stop that loses fields.
+//!
+//! A topic can *mask* (hide) the fields that its schemas mark with certain tags. The records of a
+//! mirrored topic may arrive from the other cluster, the *source*, before their schemas do. Readers
+//! then wait until the sync has copied the schemas. A [`Doubt`] is a partition with such readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,17 +42,17 @@ pub(super) async fn check_consent(round: &mut Round<'_>, name: &str, theirs: &Th
 
 /// Copies the source's schemas at once, for readers that wait because a masked topic may lack some
 /// (`doubts`). The readers of each topic that then has all its schemas are released.
-pub(super) async fn settle(
+pub(super) async fn copy_schemas_for_readers(
     round: &mut Round<'_>,
     reading: &mut Reading,
     doubts: Vec<Doubt>,
 ) -> Ended {
     let context = round.context;
     let image = round.context.image();
-    let [source, ours] = schemas::copy(round, reading).await?;
+    let [their_schemas, our_schemas] = schemas::copy(round, reading).await?;
 
     let ids: BTreeSet<_> = doubts.iter().map(|(id, _)| id.topic_id).collect();
-    // The local name of each topic in doubt, by its name at the source.
+    // The local name of each topic with waiting readers, by its name at the source.
     let local_names = BTreeMap::from_iter(ids.into_iter().filter_map(|id| {
         let mirror = mirrors::mirror_of(&image, id)
             .filter(|mirror| mirror.source_cluster == reading.cluster)?;
@@ -63,6 +67,7 @@ pub(super) async fn settle(
     let answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
 
     let rules = Rules::new(&context.config.load(), round.link);
+    // The topics that have all their schemas. An error ends only the check of its topic.
     let mut complete = BTreeSet::new();
     let mut ended = Ok(());
     for (name, theirs) in answer.topics {
@@ -70,12 +75,13 @@ pub(super) async fn settle(
         let Some(our_settings) = masks::settings_of(&image, &name) else { continue };
         let checking = async {
             let theirs = theirs.map_err(at_source)?;
-            let their_strategies = masks::strategies(
-                &theirs
-                    .iter()
-                    .map(|(key, setting)| (key.clone(), setting.value.clone()))
-                    .collect_map(),
-            );
+            let their_settings = theirs
+                .iter()
+                .map(|(key, setting)| (key.clone(), setting.value.clone()))
+                .collect_map();
+            let their_strategies = masks::strategies(&their_settings);
+
+            // The subject name strategies say which schemas a topic uses, so both clusters need the same.
             // Without masks or validation, a source has no reason to state its strategy.
             let is_stated =
                 rules.copies_masks(&theirs) || their_strategies != [NameStrategy::Topic; 2];
@@ -86,13 +92,14 @@ pub(super) async fn settle(
                         "It has another strategy for subjects than at the source.".to_owned()
                     );
                 }
+                // The topic is not complete yet: it is checked again with the new strategies.
                 let change = settings::change(TOPIC, &name, changes);
                 return settings::alter(&mut round.here, change).await.map_err(in_this_cluster);
             }
 
-            let needed =
-                source.fingerprints(&|subject| masks::depends_on(&name, our_settings, subject));
-            if let Some(line) = ours.lacking(needed).into_values().flatten().next() {
+            let needed = their_schemas
+                .fingerprints(&|subject| masks::depends_on(&name, our_settings, subject));
+            if let Some(line) = our_schemas.lacking(needed).into_values().flatten().next() {
                 return Err(format!("This cluster lacks {line}."));
             }
             complete.extend(image.topics.id(&name));
@@ -101,7 +108,7 @@ pub(super) async fn settle(
         ended = ended.and(checking.await.map_err(|why| format!("'{name}': {why}")));
     }
 
-    Doubts::of(context)
-        .settle(context, doubts.into_iter().filter(|(id, _)| complete.contains(&id.topic_id)));
+    let released = doubts.into_iter().filter(|(id, _)| complete.contains(&id.topic_id));
+    Doubts::of(context).settle(context, released);
     ended
 }

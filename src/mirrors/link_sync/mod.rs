@@ -1,5 +1,10 @@
 //! The sync of a mirror link: replicates everything except records. It runs on the live broker with the lowest id.
 //!
+//! A *link* describes the cluster from which this one mirrors topics, the *source*, and that broker
+//! is the *link coordinator*. Mirroring ends with a *graceful stop* once all records have arrived,
+//! with a *failover* at once, or with a *switch*, a planned move of all clients. A *failback* then
+//! mirrors in the opposite direction, after truncating what the two logs do not share.
+//!
 //! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`,
 //! `topics` and `access`. `machine` computes the differences between the clusters, and `owner` is
 //! the identity that writes them. `masks` runs on any broker whose readers wait for schemas.
@@ -259,19 +264,22 @@ impl<'a> LinkSync<'a> {
     /// Runs a sync round at each interval, for ever, while this broker is the link coordinator.
     pub(super) async fn run(&self) {
         let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
-        let mut last = None::<Instant>;
+        let mut last_round_at = None::<Instant>;
+        // The first check comes at once.
         let mut pause = Duration::ZERO;
         loop {
-            sleep(std::mem::replace(&mut pause, interval.min(TICK))).await;
+            sleep(pause).await;
+            pause = interval.min(TICK);
+
             let image = self.context.image();
             if !link_coordinator::is_here(self.context, &image) || self.is_at_rest(&image) {
                 continue;
             }
 
             let topics = self.live_topics(&image);
-            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+            let is_due = last_round_at.is_none_or(|last| last.elapsed() >= interval);
             // Rewinds offsets soon after a failback's truncation, before consumers have made new progress here.
-            let cut: Vec<_> = topics
+            let truncated: Vec<_> = topics
                 .iter()
                 .filter(|(topic, mirror)| {
                     is_running(mirror) && groups::awaits_rewind(&image, topic)
@@ -282,13 +290,14 @@ impl<'a> LinkSync<'a> {
 
             if is_due {
                 self.round(RoundReason::Interval, &topics).await;
-                last = Some(Instant::now());
-            } else if !cut.is_empty() {
+                last_round_at = Some(Instant::now());
+            } else if !truncated.is_empty() {
                 // Skips the rewind if a sync round holds the lock: it rewinds by itself, and must not be undone.
                 if let Ok(written) = self.written.try_lock() {
-                    self.rewind(&cut, &written).await;
+                    self.rewind(&truncated, &written).await;
                 }
-                self.round(RoundReason::Alignment, &cut).await;
+                // These logs agree with the source's now, so they can get all of its settings.
+                self.round(RoundReason::Alignment, &truncated).await;
             }
         }
     }
@@ -306,7 +315,8 @@ impl<'a> LinkSync<'a> {
             let settling = Box::pin(async {
                 let source = self.connect_to_source(RoundReason::Interval, &[]).await?;
                 let mut round = self.begin(RoundReason::Interval, source);
-                masks::settle(&mut round, &mut *self.schemas.lock().await, doubts).await
+                masks::copy_schemas_for_readers(&mut round, &mut *self.schemas.lock().await, doubts)
+                    .await
             });
             if let Err(why) = until(Instant::now() + PART_TIMEOUT, settling).await {
                 tracing::warn!(link = %self.link.name, why = %plain_reason(&why), "readers of masked fields wait for schemas");
@@ -350,7 +360,9 @@ impl<'a> LinkSync<'a> {
         last.is_none_or(|last| last < since)
     }
 
-    /// Connects to the source cluster for a sync round.
+    /// Returns a client of the source cluster for a sync round. It usually connects at its first
+    /// request. For a failover it connects at once, with a short time limit, since the source of
+    /// `topics` is probably down.
     async fn connect_to_source(
         &self,
         occasion: RoundReason,
@@ -425,7 +437,9 @@ impl<'a> LinkSync<'a> {
             .into_iter()
             .filter(|part| match occasion {
                 RoundReason::Interval => is_on(link, *part),
+                // After a failback's truncation, only the topics' settings have to follow.
                 RoundReason::Alignment => *part == Part::Settings,
+                // The last round of a stop or a switch must not start mirrors of new topics.
                 _ => is_on(link, *part) && *part != Part::Topics,
             })
             .collect();

@@ -1,5 +1,8 @@
 //! Where the copies of ACLs, quotas and schemas come from. The metadata has an entry for each, which is written before
 //! the copy is. So no link copies an item back to the cluster that has removed it.
+//!
+//! Two clusters may mirror each other, each over a *link* that names the other as its *source*. An
+//! item's *origin* is the cluster in which it was created, and its *fingerprint* is a hash of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,11 +87,12 @@ impl Round<'_> {
         switches::moved(&self.context.image()).is_some_and(|switch| switch.link == self.link.name)
     }
 
-    /// Decides which items to copy and which copies to remove, and returns both. The origins of the
-    /// new copies are stored in the metadata first.
+    /// Decides which items to copy and which copies to remove, and returns `[missing, gone]` as
+    /// fingerprints. The origins of the new copies are stored in the metadata first.
     ///
-    /// `theirs` are the wanted items of the source, and `ours` the items here, by fingerprint. An
-    /// item that this cluster has created is never copied back.
+    /// `theirs` are the wanted items of the source, and `ours` the items here. An item that this
+    /// cluster has created is not copied back, until this cluster has handed its clients over to the
+    /// source: from then on, all items count as the source's.
     pub(super) async fn trace(
         &mut self,
         part: Part,
@@ -98,7 +102,9 @@ impl Round<'_> {
         let OriginsAnswer { side, mut origins } = self.origins_at_source(part).await?;
         let image = self.context.image();
         let has_handed_over = self.has_handed_over();
-        origins.retain(|_, origin| !has_handed_over || *origin != self.context.cluster_id);
+        if has_handed_over {
+            origins.retain(|_, origin| *origin != self.context.cluster_id);
+        }
         let recorded = BTreeMap::from_iter(copies_of_link(&image, &self.link.name, part));
 
         let mut missing = BTreeSet::new();
@@ -113,14 +119,14 @@ impl Round<'_> {
                 missing.insert(item.clone());
             }
             if (has_handed_over || is_missing) && !recorded.contains_key(item.as_str()) {
-                changes.push((
-                    item.as_str(),
-                    Some(format!("{}\n{}", origin.unwrap_or(&side.id), side.id)),
-                ));
+                // An item that the source has not copied from elsewhere is its own.
+                let origin = origin.unwrap_or(&side.id);
+                changes.push((item.as_str(), Some(format!("{}\n{}", origin, side.id))));
             }
         }
 
-        // Once a topic has moved here, its clients must not depend on what becomes of the old cluster.
+        // Copies are removed only while no topic of the link has stopped being mirrored. Once a topic
+        // takes writes here, its clients must not lose their rights because the old cluster is cleared.
         let is_standby = mirrors::mirrors(&image).all(|(_, mirror)| {
             mirror.link != self.link.name
                 || !matches!(mirror.phase, Phase::Sealing | Phase::Stopped)

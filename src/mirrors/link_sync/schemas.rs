@@ -1,4 +1,7 @@
 //! Reads the topic of the source's schema registry, and has this cluster's registry store the versions that it lacks.
+//!
+//! The *source* is the cluster from which this one mirrors, over a *link*. A link may give its
+//! topics a *prefix*. Their schemas then go into a context of the registry that belongs to the link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -111,6 +114,7 @@ impl Reading {
             return Err(ClientError::Unsupported(why));
         }
 
+        // A subject that belongs to none of these topics is copied only if the filter names it.
         let topics = live_names(&image, &link.name).into_iter().chain(new).collect();
         Ok(schemas.renamed(&context_of(&link.name), &topics, &|subject| filter.matches(subject)))
     }
@@ -127,6 +131,7 @@ impl Reading {
         }
         self.cluster = metadata.cluster_id.unwrap_or_default();
 
+        // A schemas topic has only one partition.
         let leader = source.connect_to_leader(name, 0).await?;
         let partition = TopicPartition::new(name, 0);
         loop {
@@ -135,6 +140,7 @@ impl Reading {
                 fetch::request([Target::from(&partition).read_from(self.next, FETCH_BYTES)]);
             let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
             if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+                // The error still ends this call. The next one reads from the new start.
                 let next = list_offset(source, &partition, EARLIEST, 0).await?;
                 *self = Self { topic: self.topic, next, ..Self::default() };
             }
@@ -214,22 +220,26 @@ pub(super) async fn copy(
         .map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
 
-    let mut name = context_of(&link.name);
+    let mut source_name = context_of(&link.name);
     let mut only = None;
     // Without a prefix both clusters have the same subjects, so a schema must not return to its
     // origin.
     if link.prefix().is_none() {
         let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
-        let lacking =
-            theirs.copies_for(&ours).filter_map(|(_, step)| Some(fingerprint(&step.ok()??.body)));
-        let mut missing = BTreeSet::from_iter(lacking);
+        let mut missing = BTreeSet::new();
+        for (_, step) in theirs.copies_for(&ours) {
+            if let Ok(Some(request)) = step {
+                missing.insert(fingerprint(&request.body));
+            }
+        }
         if !missing.is_empty() {
+            // Leaves out the schemas that come from this cluster, and stores the origins of the rest.
             [missing, _] = round.trace(Part::Schemas, &missing, &BTreeSet::new()).await?;
         }
-        name = reading.cluster.clone();
+        source_name = reading.cluster.clone();
         only = Some(missing);
     }
-    let ours = store(context, link, &theirs, &name, only, &mut round.outcome).await?;
+    let ours = store(context, link, &theirs, &source_name, only, &mut round.outcome).await?;
     Ok([theirs, ours])
 }
 
@@ -248,12 +258,10 @@ async fn store(
     let owner = owner::caller(link);
     let ours = registry.state().await.ok_or(UNREADABLE)?;
 
-    let mut fail = |name: &str, why: String| {
-        outcome.problem.get_or_insert(format!("'{name}': {why}"));
-    };
     for (subject, step) in theirs.copies_for(&ours) {
         outcome.seen += 1;
         match step {
+            // The version is missing here, but must not be copied.
             Ok(Some(request))
                 if only
                     .as_ref()
@@ -261,19 +269,21 @@ async fn store(
             {
                 outcome.skipped += 1
             }
+            // This cluster has the version already.
             Ok(None) => {}
             Ok(Some(request)) => {
                 let answer = registry.call(&owner, request).await;
                 let why = || format!("In this cluster: {}", String::from_utf8_lossy(&answer.body));
                 match answer.status {
                     200 => outcome.copied += 1,
+                    // A failure of the registry ends the round, and a refusal concerns only this version.
                     500.. => return Err(why()),
-                    _ => fail(subject, why()),
+                    _ => note_problem(outcome, subject, &why()),
                 }
             }
             Err(conflict) => {
                 outcome.skipped += 1;
-                fail(subject, conflict);
+                note_problem(outcome, subject, &conflict);
             }
         }
     }
@@ -285,9 +295,15 @@ async fn store(
     let answer = registry.call(&owner, request).await;
     // The registry of an earlier release stores no comparison. Readers then wait for the source's answer each time.
     if !matches!(answer.status, 200 | 404) {
-        fail(topic_of(link), format!("In this cluster: {}", String::from_utf8_lossy(&answer.body)));
+        let why = format!("In this cluster: {}", String::from_utf8_lossy(&answer.body));
+        note_problem(outcome, topic_of(link), &why);
     }
     Ok(ours)
+}
+
+/// Notes why the subject or topic `name` was not copied, unless there is an earlier problem.
+fn note_problem(outcome: &mut Outcome, name: &str, why: &str) {
+    outcome.problem.get_or_insert(format!("'{name}': {why}"));
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! Starts the mirrors of the source's new topics, and copies the settings of mirrored ones.
+//!
+//! The *source* is the cluster from which this one mirrors. A [`Round`] is one run of the sync that
+//! keeps everything but records in step with it.
 
 use super::fence::is_current;
 use super::{
@@ -15,8 +18,9 @@ use vltava_protocol::types::TopicId;
 /// The most mirrors that one round starts, so that the sync of group offsets is not delayed for long.
 const STARTS_MAX: u64 = 500;
 
-/// Starts mirroring the topics that match the filter and are missing here. Another topic of the same name is
-/// reported, and left as it is: it would become read-only.
+/// Starts mirroring the source's topics that match the link's filter and are missing here. An
+/// unrelated local topic of the same name is reported as a problem, and left as it is, because a
+/// mirror would make it read-only.
 pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     let filter = round.link.filter("topics");
     let topics = round.source.metadata(None, false).await.map_err(at_source)?.topics;
@@ -27,7 +31,8 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
         .filter_map(|topic| Some((topic.name?, topic.topic_id)))
         .filter(|(name, _)| !name.starts_with('_') && filter.matches(name))
         .collect();
-    // A topic that was deleted here must not return from its mirror.
+    // Leave out the source's own mirrors of this cluster's topics. Otherwise a topic that was
+    // deleted here would come back.
     let mirrored_from_here = round.mirrored_at_source().await?.mirrored;
     names.retain(|(name, _)| !mirrored_from_here.contains_key(name));
 
@@ -40,8 +45,9 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
             let name = renamed.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
             if let Some(id) = image.topics.id(&name) {
                 let rival = describe_rival(&image, &round.link.name, id, *their_id);
-                round.outcome.skipped +=
-                    u64::from(rival.is_some() || mirrors::mirror_of(&image, id).is_none());
+                if rival.is_some() || mirrors::mirror_of(&image, id).is_none() {
+                    round.outcome.skipped += 1;
+                }
                 if let Some(rival) = rival {
                     round.fail(theirs, format!("It is not mirrored, because '{name}' is {rival}. See docs/hub.md, or name it in mirror.topics.exclude."));
                 }
@@ -93,7 +99,8 @@ fn extent(image: &Image, mirrored: &Mirrored, occasion: RoundReason) -> Extent {
     }
 }
 
-/// Copies the source's settings to the mirrored `topics`, as far as [`extent`] allows for each.
+/// Copies the source's settings to the mirrored `topics`. A topic that is paused, has failed or
+/// fails over gets none with which it would retain fewer records (see [`extent`]).
 pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
     let confirmed = round.confirmed(topics).await?;
     let names: Vec<_> = confirmed.iter().map(name_at_source).collect();
@@ -125,11 +132,13 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
             if let Some(why) = rules.refused(&theirs) {
                 round.fail(name, format!("This cluster rejects a setting of the source: {why}"));
             }
+            // Holds up a graceful stop that would lose fields which the source hides from the link.
             Box::pin(masks::check_consent(round, mirror.name_at_source(name), &theirs)).await;
 
             let ours = image.configs.topic(name).map(|ours| &**ours);
             let extent = extent(&image, mirrored, round.occasion);
             let mut changes = rules.changes(&theirs, ours, extent);
+            // A source broker that has not answered may have defaults that retain more than the others.
             if extent == Extent::All && !answer.is_complete {
                 let safe = rules.changes(&theirs, ours, Extent::NoLoss);
                 if safe != changes {
@@ -147,6 +156,7 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
         }
 
         if !resources.is_empty() {
+            // The controller must confirm that these topics are still mirrored.
             round.fence.pass(context, &touched).await?;
             let request = alter_request(resources);
             for response in round.here.ask(&request).await.map_err(in_this_cluster)?.responses {

@@ -1,4 +1,7 @@
 //! The rounds that a switch asks for. They share the lock of the regular ones, so no older offset overtakes them.
+//!
+//! A *switch* is a planned move of topics and their clients to the cluster that mirrors them. A
+//! *round* is one run of the sync, which copies offsets, schemas, settings, ACLs and quotas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,25 +44,27 @@ impl<'a> LinkSync<'a> {
             queues.insert(self.link.name.clone(), sender);
         }
 
-        let mut kept = None;
+        let mut previous = None;
         loop {
             match timeout(KEEP_CONNECTIONS, requests.recv()).await {
                 Ok(Some((is_last, answer))) => {
-                    let round = Box::pin(self.run_requested_round(&mut kept, is_last));
+                    let round = Box::pin(self.run_requested_round(&mut previous, is_last));
                     // An error means that the command has ended.
                     let _ = answer.send(until(Instant::now() + PART_TIMEOUT, round).await);
                 }
                 Ok(None) => return,
-                Err(_) => kept = None,
+                Err(_) => previous = None,
             }
         }
     }
 
-    /// Runs one round, over the connections of the `kept` one if there is any. It ends at the first
-    /// problem. The last round, for which producers wait, syncs only offsets and schemas.
-    async fn run_requested_round(&self, kept: &mut Option<Round<'a>>, is_last: bool) -> Ended {
+    /// Runs one round, which ends at the first problem. It reuses the connections of the `previous`
+    /// round if there is one, and on success leaves itself there for the next.
+    ///
+    /// Producers wait during the last round of a switch, so that one syncs only offsets and schemas.
+    async fn run_requested_round(&self, previous: &mut Option<Round<'a>>, is_last: bool) -> Ended {
         let occasion = if is_last { RoundReason::GracefulStop } else { RoundReason::Rehearsal };
-        let mut round = match kept.take() {
+        let mut round = match previous.take() {
             Some(round) => Round { occasion, ..round },
             None => self.begin(occasion, self.connect_to_source(occasion, &[]).await?),
         };
@@ -69,6 +74,7 @@ impl<'a> LinkSync<'a> {
         }
 
         let parts = if is_last { &[Part::Groups, Part::Schemas][..] } else { &Part::ALL };
+        // A switch must not start mirrors of new topics.
         for part in
             parts.iter().copied().filter(|part| *part != Part::Topics && is_on(self.link, *part))
         {
@@ -80,7 +86,7 @@ impl<'a> LinkSync<'a> {
                 return Err(format!("The sync of {} fails: {why}", part.name()));
             }
         }
-        *kept = Some(round);
+        *previous = Some(round);
         Ok(())
     }
 }

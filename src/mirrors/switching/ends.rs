@@ -1,4 +1,8 @@
 //! The ends of the partitions that this broker leads, on either side of a switch.
+//!
+//! A *switch* is a planned move of topics from one cluster, the *source*, to the *destination*, which
+//! mirrors them. The source *fences* its topics, so that they take no writes. The destination opens
+//! them for writes once each of its partitions has the same end offset.
 
 use std::sync::Arc;
 
@@ -25,6 +29,7 @@ pub(super) async fn collect(context: &Context, image: &Image, id: &SwitchId) -> 
         return answer;
     };
 
+    // As the source.
     let fenced: Vec<_> = switches::fences(image)
         .filter(|(_, fenced_by)| fenced_by == id)
         .flat_map(|(topic, _)| led_replicas(context, topic))
@@ -35,12 +40,14 @@ pub(super) async fn collect(context: &Context, image: &Image, id: &SwitchId) -> 
         ends.extend(chunk.iter().cloned().zip(final_ends));
     }
 
+    // As the destination.
     let mirrored = mirrors::mirrors(image)
         .filter(|(_, mirror)| mirror.link == switch.link && mirror.source_cluster == id.peer);
     for replica in mirrored.flat_map(|(topic, _)| led_replicas(context, topic)) {
         if replica.settings().is_mirrored {
             ends.push((replica.clone(), copied_end(context, image, &replica, id.serial)));
         } else if !mirrors::is_mirrored(image, &replica.name.topic) {
+            // The topic has been opened for writes already.
             answer.open.push((replica.name.topic.clone(), replica.name.partition));
         }
     }
@@ -85,9 +92,9 @@ fn copied_end(
     replica: &Replica,
     serial: i64,
 ) -> Result<Offset, String> {
-    let progress =
+    let shared_progress =
         Mirrors::of(context).progress.lock().get(&replica.id).cloned().unwrap_or_default();
-    let progress = progress.lock();
+    let progress = shared_progress.lock();
     let stored = mirrors::stored(image, replica.id.topic_id, replica.id.partition);
     if let Some(why) = stored.failure.or_else(|| progress.problem.clone()) {
         return Err(why);

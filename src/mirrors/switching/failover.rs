@@ -1,5 +1,8 @@
 //! Fences the source's topics after a failover, so that they take no more writes. This is retried
 //! until the link reaches the source.
+//!
+//! A *failover* makes a mirrored topic writable without waiting for the cluster that it was copied
+//! from, the *source*. That cluster may come back, and its producers must not go on there.
 
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ use vltava_protocol::mirrors::questions::MirroredQuestion;
 use vltava_protocol::mirrors::state::{Handover, Phase};
 use vltava_protocol::mirrors::switch::{SWITCH, SwitchId};
 use vltava_protocol::mirrors::{TOPICS_MAX, resource_with};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use vltava_requests::api::context::Context;
 
 /// The pause between two attempts.
@@ -25,7 +29,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The additional pause after the source has refused the link's user.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
-/// The link coordinator's loop that fences the source of each topic that has failed over.
+/// Fences the source of each topic of `link` that has failed over, in an endless loop. It runs on
+/// every broker, but only the link coordinator, the live broker with the lowest id, does the work.
 pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     loop {
         sleep(PAUSE).await;
@@ -66,10 +71,6 @@ async fn fence(
     source: &mut Cluster,
     due: &[Mirrored],
 ) -> Result<(), ClientError> {
-    let report = |(topic, mirror): &Mirrored, result: Handover| {
-        let generation = [("generation", Some(mirror.generation.to_string()))];
-        resource_with((REPORT, &topic.id.to_string()), result.name(), generation)
-    };
     // After a failover, the source's name may lead to another cluster, even to this one.
     let id = source.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
     if due.iter().any(|(_, mirror)| mirror.source_cluster != id) {
@@ -78,29 +79,24 @@ async fn fence(
         )));
     }
 
+    // The answer does not matter: a source that understands this question can also fence topics.
     if let Err(ClientError::Unsupported(_)) =
         questions::ask(source, &MirroredQuestion(String::new())).await
     {
-        leading::send_reports(
-            context,
-            due.iter().map(|mirrored| report(mirrored, Handover::Unfenced)).collect(),
-        )
-        .await;
+        let reports = due.iter().map(|mirrored| report(mirrored, Handover::Unfenced));
+        leading::send_reports(context, reports.collect()).await;
         return Ok(());
     }
 
+    // A fence names the switch of clusters that it belongs to. The serial 0 stands for a failover.
     let switch_id = encode(&SwitchId { peer: context.cluster_id.clone(), serial: 0 });
     let resources = due.iter().map(|(topic, mirror)| {
         let entries = [
-            (SWITCH, switch_id.clone()),
-            ("topic.id", mirror.source_topic.to_string()),
-            ("generation", mirror.generation.to_string()),
+            (SWITCH, Some(switch_id.clone())),
+            ("topic.id", Some(mirror.source_topic.to_string())),
+            ("generation", Some(mirror.generation.to_string())),
         ];
-        resource_with(
-            (TOPIC, &topic.name),
-            "fence",
-            entries.map(|(name, value)| (name, Some(value))),
-        )
+        resource_with((TOPIC, &topic.name), "fence", entries)
     });
 
     let mut failed = many::send(source, resources.collect(), TOPICS_MAX, false).await;
@@ -109,10 +105,15 @@ async fn fence(
         result.as_ref().is_err_and(|error| error.code() != Some(ErrorCode::UnknownTopicOrPartition))
     });
     let done = due.iter().filter(|(topic, _)| !failed.contains_key(&*topic.name));
-    leading::send_reports(
-        context,
-        done.map(|mirrored| report(mirrored, Handover::Fenced)).collect(),
-    )
-    .await;
+    let reports = done.map(|mirrored| report(mirrored, Handover::Fenced));
+    leading::send_reports(context, reports.collect()).await;
+    // Returns the first error, if any.
     failed.into_values().collect()
+}
+
+/// Builds the report that tells the controller the `result` of fencing a topic's source.
+fn report(mirrored: &Mirrored, result: Handover) -> AlterConfigsResource {
+    let (topic, mirror) = mirrored;
+    let generation = [("generation", Some(mirror.generation.to_string()))];
+    resource_with((REPORT, &topic.id.to_string()), result.name(), generation)
 }

@@ -1,4 +1,7 @@
 //! How this broker's clients have logged in, and whether those of another cluster could do the same here.
+//!
+//! Before a planned switch moves the clients of one cluster, the *source*, to another, the
+//! *destination*, the logins at the source are collected, and checked at the destination.
 
 use std::collections::BTreeSet;
 
@@ -43,6 +46,7 @@ pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option
         Some(_) => {}
     }
 
+    // A listener without SASL needs no further check.
     let security = context.listeners.lock().get(listener)?.upgrade()?.load_full();
     let server = &security.logins.as_ref()?.server;
     let refused =
@@ -53,9 +57,12 @@ pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option
     let account = user.strip_prefix("User:").unwrap_or(user);
     let is_known = match mechanism.scram() {
         Some(kind) => {
-            image.scram.get(if kind == scram::Mechanism::Sha256 { 1 } else { 2 }, account).is_some()
+            // The numbers of the SCRAM mechanisms in Kafka's protocol.
+            let mechanism_code = if kind == scram::Mechanism::Sha256 { 1 } else { 2 };
+            image.scram.get(mechanism_code, account).is_some()
         }
         None => {
+            // Of the other mechanisms, only PLAIN without a directory has its accounts in this broker.
             mechanism != Mechanism::Plain || server.has_directory() || server.has_account(account)
         }
     };

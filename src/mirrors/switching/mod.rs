@@ -1,6 +1,9 @@
 //! A broker's part in a switch between clusters: the answers to [`Question`]. `operations::switch` has the order
 //! of the steps.
 //!
+//! A *switch* is a planned move of topics and their clients to the cluster that mirrors them. The
+//! tool that leads it sends both clusters *questions*, some of which also change something.
+//!
 //! `ends` tells how far partitions are, `producers` moves transactional ids, `logins` checks whether clients can
 //! follow, and `peers` reaches the other cluster. `failover` fences a source that was replaced without its consent.
 
@@ -70,9 +73,11 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
     authorize_question(call, &question).await?;
     let context = &*call.context;
     let image = context.image();
+    // Some answers say of this cluster, their `side`, no more than its id.
     let only_id = Side::with_id(context.cluster_id.clone());
 
     let json = match question {
+        // Questions about this cluster and its clients.
         Question::Side => {
             let side = Side { topics: topics(context, &image).collect(), ..side(context, &image) };
             reply::<SideQuestion>(SideAnswer { side })
@@ -89,6 +94,8 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
                 logins_there.iter().filter_map(|login| logins::refusal(context, &image, login));
             reply::<AdmitsQuestion>(AdmitsAnswer { refusals: refusals.collect() })
         }
+
+        // The steps of a switch.
         Question::Ends(EndsQuestion(id)) => {
             reply::<EndsQuestion>(ends::collect(context, &image, &id).await)
         }
@@ -106,6 +113,8 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
             set_registry(call, &id, stage).await?;
             reply::<RegistryQuestion>(Done {})
         }
+
+        // Questions for the sync and the connections of a link.
         Question::Origins(OriginsQuestion(part)) => {
             let origins = origins::all(&image, part);
             reply::<OriginsQuestion>(OriginsAnswer { side: only_id, origins })

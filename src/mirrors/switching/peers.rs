@@ -1,4 +1,7 @@
 //! The clusters at the other ends of this one's links.
+//!
+//! A *link* describes another cluster, from which this one can mirror topics. After a planned switch
+//! has moved this cluster's clients there, that cluster is called its *successor*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +38,7 @@ pub(super) async fn all(
         .into_iter()
         .filter(|link| !link.is_offer() && link.prefix().is_none())
         .collect::<Vec<_>>();
+
     let ids = together(links.iter().map(async |link| {
         let settings = source::settings(context, link).await?;
         let asking = async {
@@ -60,11 +64,13 @@ pub(crate) async fn connect(context: &Context, name: &str) -> Option<Arc<Connect
     let connecting = async {
         let mut cluster = match cached {
             Some((_, cluster)) => cluster,
+            // With a time limit of zero, the client does not retry.
             None => source::cluster(&link, source::settings(context, &link).await.ok()?)
                 .within(Duration::ZERO),
         };
         Some((cluster.any().await.ok()?, cluster))
     };
+    // Both are `None` after a failure.
     let (connection, cluster) = connecting.await.unzip();
 
     *successor = Successor {

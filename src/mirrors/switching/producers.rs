@@ -1,4 +1,7 @@
 //! Takes the transactional ids from this broker's coordinators, or gives them those of another cluster.
+//!
+//! A planned switch moves producers to another cluster, where they go on with their ids and epochs.
+//! A *shard* is the coordinator of one partition of `__transaction_state`.
 
 use std::collections::BTreeMap;
 
@@ -31,10 +34,10 @@ pub(super) async fn import(
         return ShardsAnswer::default();
     }
 
-    let request = |shard| {
+    ask_shards(context, |shard| {
         TransactionRequest::Import(id.clone(), by_shard.remove(&Some(shard)).unwrap_or_default())
-    };
-    ask_shards(context, request).await
+    })
+    .await
 }
 
 /// Sends each transaction coordinator shard on this broker its `request`, and combines the replies.
@@ -44,14 +47,16 @@ async fn ask_shards(
     mut request: impl FnMut(PartitionId) -> TransactionRequest,
 ) -> ShardsAnswer {
     let shards = Vec::from_iter(context.transactions.led());
-    let replies =
-        together(shards.iter().map(|shard| context.transactions.ask_in(*shard, request(shard.0))))
-            .await;
+    let asking = shards
+        .iter()
+        .map(|&(number, epoch)| context.transactions.ask_in((number, epoch), request(number)));
+    let replies = together(asking).await;
     let image = context.image();
 
     let mut answer = ShardsAnswer::default();
     for ((number, epoch), reply) in shards.into_iter().zip(replies) {
-        // A shard may hear of the switch before it hears that another broker has taken its place.
+        // Ignore a shard that another broker has taken over: it may hear of the switch before it
+        // hears of that, and its state is out of date.
         if image
             .topics
             .partition(TRANSACTION_TOPIC, number)

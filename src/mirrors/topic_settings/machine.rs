@@ -3,6 +3,9 @@
 //! Effective values count, whatever their origin: Kafka calls a `retention.ms` that comes from `log.retention.hours` a
 //! default. The settings that delete records are always set on the topic, so that no default of this cluster, or of one
 //! of its brokers, applies to it.
+//!
+//! `theirs` are the settings at the *source*, the cluster from which the topic is copied, and `ours`
+//! those here. A topic with *masks* hides the fields that its schemas mark with its *masked tags*.
 
 use std::collections::BTreeMap;
 
@@ -156,6 +159,7 @@ impl Rules {
         for (key, setting) in self.copied(theirs) {
             let value = &setting.value;
             let our_value = ours.and_then(|ours| ours.get(key));
+            // Masked tags are only ever added, so that the sync never uncovers a field.
             if key == MASKED_TAGS {
                 if let Some(tags) = with_more_tags(our_value.map_or("", String::as_str), value)
                     && self.has_authorizer
@@ -166,17 +170,18 @@ impl Rules {
             }
 
             // Retention settings are always set on the topic. Others are left unset if both
-            // clusters get the same value from a default.
+            // clusters get the same value from a default. `None` unsets the setting.
             let default = self.defaults.get(key);
-            let wanted = match (RETAINING.contains(&key.as_str()), extent) {
+            let new_value = match (RETAINING.contains(&key.as_str()), extent) {
+                // Only a deliberate bug, which the simulator must find, takes this arm.
                 _ if is_taken_for_unset(setting) => None,
                 (true, Extent::All) => Some(value.clone()),
                 (true, _) => Some(widest(key, our_value.or(default).unwrap_or(value), value)),
                 (false, Extent::KeepMore) => continue,
                 (false, _) => (setting.is_own() || default != Some(value)).then(|| value.clone()),
             };
-            if wanted.as_ref() != our_value && refusal(key, value).is_none() {
-                changes.push((key.clone(), wanted));
+            if new_value.as_ref() != our_value && refusal(key, value).is_none() {
+                changes.push((key.clone(), new_value));
             }
         }
 
@@ -209,16 +214,18 @@ impl Rules {
             .collect()
     }
 
-    /// The settings of a new topic. Even those that the link does not sync start with values that retain all of the
-    /// source's records.
+    /// The settings with which a mirrored topic is created. Even the retention settings that the link
+    /// does not sync start with values that retain all of the source's records.
     pub(crate) fn first(&self, theirs: &Theirs) -> Changes {
         let mut settings = self.changes(theirs, None, Extent::All);
         for key in RETAINING {
             let reported = theirs.get(key).filter(|setting| refusal(key, &setting.value).is_none());
             let Some(default) = self.defaults.get(key) else { continue };
             let value = match reported {
+                // `changes` has copied this setting already.
                 Some(_) if self.filter.matches(key) => continue,
                 Some(reported) => widest(key, default, &reported.value),
+                // The source's limit is not known, so set none.
                 None if key.starts_with("retention.") => "-1".to_owned(),
                 None => continue,
             };
@@ -240,36 +247,36 @@ impl Rules {
     }
 }
 
-/// The changes to the details of a topic's masks, with which it hides at least as much as its
-/// source. The secret of its pseudonyms is left to the operator.
+/// The value of a setting at the source, unless it is empty.
+fn non_empty<'a>(theirs: &'a Theirs, key: &str) -> Option<&'a str> {
+    theirs.get(key).map(|setting| setting.value.as_str()).filter(|value| !value.trim().is_empty())
+}
+
+/// The changes to the settings that refine a topic's masks, so that it hides at least as much as
+/// its source: the exceptions from masking, the tags whose fields are replaced by pseudonyms, and
+/// the tag and type of the record key. The secret of the pseudonyms is left to the operator.
 fn mask_details(theirs: &Theirs, ours: &ConfigMap) -> Changes {
-    let at_source = |key| {
-        theirs
-            .get(key)
-            .map(|setting| setting.value.as_str())
-            .filter(|value| !value.trim().is_empty())
-    };
     let mut changes = Changes::new();
 
-    if let Some(their_exceptions) = at_source(EXCEPT)
+    if let Some(their_exceptions) = non_empty(theirs, EXCEPT)
         && let Some(exceptions) =
             with_fewer_exceptions(&masks::listed(ours, EXCEPT), their_exceptions)
     {
         changes.push((EXCEPT.to_owned(), Some(exceptions)));
     }
 
-    if let Some(their_tags) = at_source(PSEUDONYM_TAGS)
+    if let Some(their_tags) = non_empty(theirs, PSEUDONYM_TAGS)
         && let Some(tags) =
             with_more_tags(&masks::listed(ours, PSEUDONYM_TAGS).join(","), their_tags)
     {
         changes.push((PSEUDONYM_TAGS.to_owned(), Some(tags)));
     }
 
-    if let Some(key_tag) = at_source(KEY_TAG)
+    if let Some(key_tag) = non_empty(theirs, KEY_TAG)
         && masks::listed(ours, KEY_TAG).is_empty()
     {
         changes.push((KEY_TAG.to_owned(), Some(key_tag.to_owned())));
-        if let Some(key_type) = at_source(KEY_TYPE) {
+        if let Some(key_type) = non_empty(theirs, KEY_TYPE) {
             changes.push((KEY_TYPE.to_owned(), Some(key_type.to_owned())));
         }
     }
@@ -300,6 +307,7 @@ fn with_more_tags(ours: &str, theirs: &str) -> Option<String> {
     Some(list_items(ours).chain(added).collect::<Vec<_>>().join(","))
 }
 
+/// Whether a deliberate bug, which the simulator must find, treats the source's default as unset.
 fn is_taken_for_unset(setting: &Setting) -> bool {
     vltava_runtime::faults::is_planted("mirror-default-is-unset")
         && setting.origin == ConfigSource::Default.code()

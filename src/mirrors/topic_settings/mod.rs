@@ -1,4 +1,6 @@
 //! The settings of mirrored topics: asks the source for the values in force. `machine` says which change here.
+//!
+//! The *source* is the cluster from which a topic is mirrored.
 
 mod machine;
 
@@ -66,37 +68,42 @@ fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {
 pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer, ClientError> {
     let mut topics = BTreeMap::new();
     for chunk in names.chunks(BATCH) {
-        let results = source.ask(&request(chunk)).await?.results.into_iter();
-        // Ignores topics that were not requested: the source may return any name.
-        let results = results.filter(|result| chunk.contains(&result.resource_name));
-        topics.extend(results.map(|result| (result.resource_name.clone(), read(result))));
+        for result in source.ask(&request(chunk)).await?.results {
+            // Ignores topics that were not requested: the source may return any name.
+            if chunk.contains(&result.resource_name) {
+                topics.insert(result.resource_name.clone(), read(result));
+            }
+        }
     }
 
-    // For each retention setting, find a topic that uses the broker's default, to ask all brokers
-    // about.
-    let is_default =
-        |theirs: &Theirs, key: &str| theirs.get(key).is_some_and(|setting| !setting.is_own());
-    let samples: BTreeSet<_> = RETAINING
-        .into_iter()
-        .filter_map(|key| {
-            let (name, _) = topics
-                .iter()
-                .find(|(_, theirs)| theirs.as_ref().is_ok_and(|theirs| is_default(theirs, key)))?;
-            Some(name.clone())
-        })
-        .collect();
+    // Ask every broker about a few topics, to learn its defaults.
+    let samples: BTreeSet<_> =
+        RETAINING.into_iter().filter_map(|key| topic_with_default(&topics, key).cloned()).collect();
     let mut defaults = ConfigMap::new();
     let asking = Box::pin(widen_defaults(source, &samples, &mut defaults));
     let is_complete = timeout(DEFAULTS_TIMEOUT, asking).await.unwrap_or(false);
 
-    for (key, setting) in
-        topics.values_mut().flatten().flatten().filter(|(_, setting)| !setting.is_own())
-    {
-        if let Some(default) = defaults.get(key) {
-            setting.value = widest(key, &setting.value, default);
+    for theirs in topics.values_mut().flatten() {
+        for (key, setting) in theirs {
+            if !setting.is_own()
+                && let Some(default) = defaults.get(key)
+            {
+                setting.value = widest(key, &setting.value, default);
+            }
         }
     }
     Ok(Answer { topics, is_complete })
+}
+
+/// The name of the first of `topics` that takes the setting `key` from its broker's default.
+fn topic_with_default<'a>(
+    topics: &'a BTreeMap<String, Result<Theirs, ClientError>>,
+    key: &str,
+) -> Option<&'a String> {
+    topics.iter().find_map(|(name, theirs)| {
+        let setting = theirs.as_ref().ok()?.get(key)?;
+        if setting.is_own() { None } else { Some(name) }
+    })
 }
 
 /// Asks each source broker about `samples`, topics that use its defaults, and collects in
@@ -109,6 +116,7 @@ async fn widen_defaults(
     let ids: Vec<_> = source.nodes().map(|node| node.id).collect();
     let request = request(samples);
     let mut is_complete = true;
+    // A single broker has given its defaults with the topics' settings already.
     if samples.is_empty() || ids.len() < 2 {
         return true;
     }
@@ -118,8 +126,12 @@ async fn widen_defaults(
         let described = asked
             .await
             .and_then(|answer| answer.results.into_iter().map(read).collect::<Result<Vec<_>, _>>());
-        is_complete &= described.is_ok();
-        for (key, setting) in described.into_iter().flatten().flatten() {
+        let Ok(topics) = described else {
+            is_complete = false;
+            continue;
+        };
+
+        for (key, setting) in topics.into_iter().flatten() {
             if RETAINING.contains(&key.as_str()) && !setting.is_own() {
                 let widest_so_far = defaults.get(&key).unwrap_or(&setting.value);
                 let value = widest(&key, widest_so_far, &setting.value);
