@@ -208,8 +208,9 @@ impl ClassicGroup {
         removed
     }
 
-    /// Gives a static member a new member id. Returns the tickets of the JoinGroup and of the
-    /// SyncGroup that wait under the old id, or `None` if there is no such member.
+    /// Gives a static member, which has restarted, a new member id. Returns `None` if `old` is not a
+    /// member. Otherwise returns the tickets (request ids) of the JoinGroup and of the SyncGroup that
+    /// still wait under the old id, for the caller to refuse.
     pub(super) fn rename(
         &mut self,
         old: &str,
@@ -387,6 +388,7 @@ impl ClassicGroup {
         }
 
         self.check_member(member_id, instance_id)?;
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         if generation == self.generation || faults::is_planted("group-old-generation-commits") {
             Ok(())
         } else {

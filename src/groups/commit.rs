@@ -3,6 +3,10 @@
 //! A member commits with its member id and its generation or epoch. Other clients (tools, and consumers without a group
 //! assignment) can commit only to a group without members. Offsets are not compared with the partition: any offset is
 //! accepted.
+//!
+//! A *modern* group is one whose coordinator assigns: a consumer (KIP-848), share or streams group.
+//! A *linked* cluster is one that mirrors this one or is mirrored by it, so that clients may move
+//! between the two. A [`Step`] collects the records and replies that a request produces.
 
 use vltava_coordinator::Ticket;
 use vltava_protocol::error::ErrorCode;
@@ -69,7 +73,7 @@ impl GroupMachine {
             }
             // A client outside any group has no generation, and its commit creates the group.
             None if generation < 0 => Ok(()),
-            // A member that comes from a linked cluster must join here first.
+            // The member may have moved here from a linked cluster. This error makes it join again.
             None if self.is_linked_to_other_cluster() => Err(ErrorCode::UnknownMemberId),
             // Clients since KIP-848 understand GROUP_ID_NOT_FOUND. Earlier ones rejoin after ILLEGAL_GENERATION.
             None if version >= 9 => Err(ErrorCode::GroupIdNotFound),
@@ -164,6 +168,7 @@ impl GroupMachine {
         };
         let offsets = match self.check_fetch(request) {
             Ok(true) => self.offsets.committed_by(&request.group_id),
+            // A missing group or a share group has no offsets, which is not an error.
             Ok(false) => None,
             Err(code) => {
                 response.error_code = code.code();
@@ -171,7 +176,7 @@ impl GroupMachine {
             }
         };
 
-        // A cluster link asks to leave out the offsets that were copied from a given origin.
+        // A cluster that mirrors this one asks to leave out the offsets that came from itself.
         let excluded_origin = origin_in(&request.unknown_tags);
         let answer = |topic: &str, topic_id: TopicId, partition: i32| {
             // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
@@ -179,12 +184,13 @@ impl GroupMachine {
                 return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
             }
 
+            // A deliberate bug, which the simulator must find: every partition gets the offset of the first.
             let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
-            let stored = if is_mixed_up { 0 } else { partition };
+            let stored_partition = if is_mixed_up { 0 } else { partition };
             // The offsets of a deleted topic stay in memory until their tombstones are written.
             let deleted = self.deleted_topics.get(topic);
             let committed = offsets
-                .and_then(|topics| topics.get(topic)?.get(&stored))
+                .and_then(|topics| topics.get(topic)?.get(&stored_partition))
                 .filter(|committed| {
                     excluded_origin.is_none() || committed.origin != excluded_origin
                 })
@@ -197,25 +203,27 @@ impl GroupMachine {
 
         if let Some(topics) = &request.topics {
             for topic in topics {
+                let partitions = topic
+                    .partition_indexes
+                    .iter()
+                    .map(|partition| answer(&topic.name, topic.topic_id, *partition))
+                    .collect();
                 response.topics.push(OffsetFetchResponseTopics {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
-                    partitions: topic
-                        .partition_indexes
-                        .iter()
-                        .map(|partition| answer(&topic.name, topic.topic_id, *partition))
-                        .collect(),
+                    partitions,
                     ..OffsetFetchResponseTopics::default()
                 });
             }
         } else {
             for (topic, partitions) in offsets.into_iter().flatten() {
+                let partitions = partitions
+                    .keys()
+                    .map(|partition| answer(topic, TopicId::ZERO, *partition))
+                    .collect();
                 response.topics.push(OffsetFetchResponseTopics {
                     name: topic.as_ref().into(),
-                    partitions: partitions
-                        .keys()
-                        .map(|partition| answer(topic, TopicId::ZERO, *partition))
-                        .collect(),
+                    partitions,
                     ..OffsetFetchResponseTopics::default()
                 });
             }
@@ -250,6 +258,7 @@ impl GroupMachine {
                     ..OffsetDeleteResponsePartition::default()
                 });
 
+                // The tombstone also removes an offset that an open transaction has written.
                 let has_offset =
                     self.offsets.get(&request.group_id, &topic.name, partition).is_some()
                         || self.offsets.is_unstable(&request.group_id, &topic.name, partition);

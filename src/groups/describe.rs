@@ -63,6 +63,8 @@ impl GroupMachine {
         self.groups.iter().map(|(group_id, group)| self.survey_group(group_id, group)).collect()
     }
 
+    /// Summarizes one group for metrics: its state, its committed offsets, the time of the latest
+    /// commit, and those topics with offsets that its members subscribe to.
     fn survey_group(&self, group_id: &Arc<str>, group: &Group) -> Surveyed {
         let mut offsets = Vec::new();
         let mut subscribed = Vec::new();

@@ -14,8 +14,12 @@
 //! and a later commit does not count in empty classic groups. So a group that had nothing to commit for long would lose
 //! its offsets in a restart.
 //!
-//! Partitions with pending offsets are kept whatever their age. One batch holds some thousands of tombstones. If there
-//! are more, the next check follows after a short pause.
+//! Partitions with *pending* offsets, those of an open transaction, are kept whatever their age. One
+//! batch holds some thousands of tombstones. If there are more, the next check follows after a short
+//! pause.
+//!
+//! `vltava undo` can restore a deleted topic with its offsets. For that, the offsets are first saved
+//! in a file on the broker's disk, an *undo note*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,6 +116,7 @@ impl GroupMachine {
                 matches!(start, RetentionStart::Never) || self.is_subscribed(group_id, topic);
             for (partition, committed) in partitions {
                 let is_pending = self.offsets.is_unstable(group_id, topic, *partition);
+                // What does not fit into this batch (`is_full`) expires in the next check.
                 if !is_used
                     && !is_pending
                     && !step.is_full()
@@ -198,10 +203,11 @@ impl GroupMachine {
         offsets
     }
 
-    /// Writes tombstones for the offsets of a deleted topic, until the batch is full. If
-    /// `vltava undo` can restore the topic, each committed offset is also kept in a receipt
-    /// ([`crate::receipts`]).
+    /// Writes tombstones for the offsets of a deleted topic, until the batch is full. If `vltava undo`
+    /// can still restore the topic, each committed offset is also saved in a *receipt*, a record in this
+    /// log that is replicated with the tombstone ([`crate::receipts`]).
     fn expire_topic(&self, topic: &str, deleted: DeletedTopic, step: &mut Step) {
+        // Caches whether each topic id can be restored.
         let mut restorable = BTreeMap::new();
         for (group_id, partition) in self.offsets_of_deleted_topic(topic, deleted) {
             if step.is_full() {
@@ -210,6 +216,7 @@ impl GroupMachine {
 
             if let Some(committed) = self.offsets.get(group_id, topic, partition) {
                 let mut lost = committed.position(topic.to_owned(), partition);
+                // Old clients commit without a topic id.
                 if lost.topic_id.is_zero() {
                     lost.topic_id = deleted.id_before.unwrap_or_default();
                 }
@@ -234,14 +241,15 @@ impl GroupMachine {
     }
 
     /// Writes tombstones for the offsets of deleted topics, as many as one batch holds, and sets a
-    /// timer for the rest. The offsets are first reported for `vltava undo`.
+    /// timer for the rest. The offsets are first saved in an undo note.
     pub(super) fn expire_deleted_topics(&mut self, step: &mut Step) {
         let mut lost = Vec::new();
         for (topic, deleted) in
             self.deleted_topics.iter().filter(|(_, deleted)| !deleted.is_reported)
         {
             for (group, partition) in self.offsets_of_deleted_topic(topic, *deleted) {
-                lost.push((group.to_string(), topic.to_string(), partition, None));
+                let new_offset = None;
+                lost.push((group.to_string(), topic.to_string(), partition, new_offset));
             }
         }
         for deleted in self.deleted_topics.values_mut() {
@@ -251,7 +259,7 @@ impl GroupMachine {
         self.unwritten_notes.push(note);
 
         // Wait until all undo notes are on disk. Otherwise a crash could lose both the offsets and
-        // the note from which they can be restored.
+        // the note from which they can be restored. The writer drops its reference when it is done.
         self.unwritten_notes.retain(|note| note.strong_count() > 0);
         if !self.unwritten_notes.is_empty() {
             return step.set_timer(Timer::DeletedTopics, PAUSE_MS);

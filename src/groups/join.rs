@@ -67,7 +67,8 @@ impl Joiner {
 
 impl GroupMachine {
     /// Handles JoinGroup: validates the request, creates the group if necessary, and passes the
-    /// request to the group. The reply may come in a later decision, when the rebalance completes.
+    /// request to the group. The request is known by its `ticket`, and `step` collects the records and
+    /// replies. The reply may come in a later step, when the rebalance completes.
     pub(super) fn join(
         &mut self,
         ticket: Ticket,
@@ -79,6 +80,7 @@ impl GroupMachine {
         if request.group_id.is_empty() {
             return step.refuse_join(ticket, &request.member_id, ErrorCode::InvalidGroupId);
         }
+        // A name that is too long could never be written into the group's record.
         if !is_writable(&request, &context) {
             return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownServerError);
         }
@@ -107,8 +109,8 @@ impl GroupMachine {
             Some(Group::Share(_)) => {
                 return step.refuse_join(ticket, "", ErrorCode::InconsistentGroupProtocol);
             }
-            // The group is missing, or is an empty group of another protocol, which can be
-            // replaced.
+            // The group is missing, or is an empty group of another protocol, which is replaced. Neither
+            // can have the member that the request names.
             Some(_) | None if !request.member_id.is_empty() => {
                 return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownMemberId);
             }
@@ -123,8 +125,9 @@ impl GroupMachine {
         group.join(Joiner { ticket, request, context, new_id }, step);
     }
 
-    /// Whether there is memory for the member's metadata. Small metadata is always accepted, because `group.max.size`
-    /// limits the number of members.
+    /// Whether this shard has memory for the protocol metadata of the joining member, besides that of all
+    /// its classic members. Small metadata is always accepted, because `group.max.size` limits the number
+    /// of members.
     fn has_room_for(&self, request: &JoinGroupRequest, step: &Step) -> bool {
         let bytes = metadata_bytes(&request.protocols);
         if bytes <= SMALL_METADATA_BYTES {
@@ -202,10 +205,12 @@ fn is_writable(request: &JoinGroupRequest, context: &RequestContext) -> bool {
 }
 
 impl ClassicGroup {
-    /// Handles the JoinGroup request of a new or rejoining member.
+    /// Handles the JoinGroup request of a new or rejoining member, by the table in the module's
+    /// documentation.
     pub(super) fn join(&mut self, joiner: Joiner, step: &mut Step) {
         let member_id = &joiner.request.member_id;
         if !self.accepts(member_id, step.settings.max_size) {
+            // The group is full. If the sender is a member that has rejoined too late, remove it.
             self.dismiss(&joiner.request.member_id, "dropped out, because of group.max.size", step);
             step.refuse_join(joiner.ticket, "", ErrorCode::GroupMaxSizeReached);
         } else if !self.supports(&joiner.request.protocol_type, &joiner.request.protocols) {
@@ -213,6 +218,7 @@ impl ClassicGroup {
         } else if !member_id.is_empty() {
             self.join_with_member_id(joiner, step);
         } else if let Some(instance) = joiner.request.group_instance_id.clone() {
+            // A static member without a member id: it has restarted, or is new.
             match self.instances.get(instance.as_str()).cloned() {
                 Some(old) => self.replace_static(&old, joiner, step),
                 None => self.admit(joiner.new_id.clone(), joiner, step),
@@ -278,7 +284,8 @@ impl ClassicGroup {
             State::CompletingRebalance if unchanged => {
                 self.reply_with_current_generation(&joiner, step)
             }
-            // The leader may know of changes that its metadata does not show, such as new partitions.
+            // The leader may know of changes that its metadata does not show, such as new partitions. So its
+            // JoinGroup starts a rebalance, except in the case that the module's documentation describes.
             State::Stable
                 if unchanged && (!self.is_leader(member_id) || self.may_ask_leader_again()) =>
             {
@@ -386,6 +393,7 @@ impl ClassicGroup {
         step.cancel_session_timer(&self.id, old_id);
         step.set_session_timer(&self.id, &new_id, Millis::from(joiner.request.session_timeout_ms));
         let request = &joiner.request;
+        // This returns no earlier JoinGroup: `rename` has taken it.
         self.update(
             &new_id,
             &request.protocols,
@@ -398,6 +406,7 @@ impl ClassicGroup {
         match self.state {
             // The group's protocol stays the same, so the other members need not rejoin.
             State::Stable if self.protocol.is_some() && self.select_protocol() == self.protocol => {
+                // The JoinGroup is answered at once, so it no longer counts as waiting.
                 self.take_joining(&new_id);
                 self.resume_static(&new_id, leader_before.as_deref(), &joiner, step);
             }

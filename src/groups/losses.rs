@@ -1,6 +1,10 @@
 //! Logs the offsets that a decision deletes or overwrites, and passes them to the store from which
 //! `vltava undo` restores them.
 //!
+//! `vltava undo` takes back destructive changes, such as the deletion of a topic or a reset of
+//! offsets. It finds the earlier offsets in *undo notes* on the broker's disk. A *decision* is all
+//! that one request produces: records, replies and timers.
+//!
 //! On the wire, a reset is a commit like that of a consumer without membership. It counts as a reset if it comes from
 //! an admin client, moves an offset back, or replaces one from the time when the group had members.
 
@@ -58,8 +62,9 @@ impl GroupMachine {
         self
     }
 
-    /// Decides a request that may destroy offsets, and reports the losses under the name of
-    /// `sender`. A commit that restores the offsets of a deleted topic is handled separately.
+    /// Handles a request that may delete or reset offsets, and saves the offsets that it destroys under
+    /// the name of `sender`. A commit by which `vltava undo` restores the offsets of a deleted topic
+    /// destroys nothing, and has its own handler.
     pub(super) fn decide_for(
         &mut self,
         sender: &Sender,
@@ -68,8 +73,8 @@ impl GroupMachine {
         now: Millis,
     ) -> Decision<Self> {
         let how = match request {
-            // The group may have members. They cannot have read the restored topic unless they have
-            // committed for its id, and `restore_offsets` keeps such commits.
+            // Unlike other commits from outside, this one is accepted while the group has members. If
+            // they have committed in the restored topic already, `restore_offsets` leaves that alone.
             GroupRequest::CommitOffsets { request, .. }
                 if sender.restores
                     && records::is_writable(&request.group_id)
@@ -85,6 +90,7 @@ impl GroupMachine {
         };
 
         let decision = self.decide(ticket, request, now);
+        // The records are not applied yet, so the offsets in memory are still the old ones.
         self.report(&decision.records, how, sender);
         decision
     }
@@ -94,7 +100,8 @@ impl GroupMachine {
     pub(super) fn report(&self, records: &[StoredRecord], how: How, sender: &Sender) {
         let changes = records.iter().filter_map(|record| match records::parse(record).ok()? {
             Entry::Offset { group, topic, partition, value } => {
-                Some((group, topic, partition, value.map(|value| value.into_committed(0).offset)))
+                let new_offset = value.map(|value| value.into_committed(0).offset);
+                Some((group, topic, partition, new_offset))
             }
             _ => None,
         });
@@ -104,8 +111,8 @@ impl GroupMachine {
     /// Logs and stores the offsets that are about to be destroyed. Each change has a group, a
     /// topic, a partition, and the new offset, which is `None` for a deletion.
     ///
-    /// A group is reported only if at least one of its changes is a loss. The returned reference is
-    /// alive until the undo note is on disk.
+    /// A group is reported only if at least one of its changes is a loss, and not just a consumer's
+    /// progress. The returned reference is alive until the undo note is on disk.
     pub(super) fn report_changes(
         &self,
         changes: Vec<(String, String, PartitionId, Option<Offset>)>,
@@ -116,7 +123,8 @@ impl GroupMachine {
         for (group, topic, partition, after) in changes {
             // An undo must leave a note even where there was no offset, because the note is what
             // marks the original change as undone.
-            let placeholder = sender.undoes.as_ref().map(|_| Committed::now(-1, -1, None, 0));
+            let placeholder =
+                if sender.undoes.is_some() { Some(Committed::now(-1, -1, None, 0)) } else { None };
             let Some(before) = self.offsets.get(&group, &topic, partition).or(placeholder.as_ref())
             else {
                 continue;
@@ -138,8 +146,10 @@ impl GroupMachine {
             if !is_loss {
                 continue;
             }
+
             let who = sender.who.clone();
             let partitions = positions.len();
+            // The number of records that a reset skips. It is negative if they are read again.
             let moved: Offset = positions
                 .iter()
                 .filter_map(|position| Some(position.after?.saturating_sub(position.offset)))

@@ -2,6 +2,10 @@
 //!
 //! The records of classic groups are snapshots. While the shard runs, the group in memory is ahead of its snapshot, and
 //! a committed snapshot changes nothing. A new shard loads the snapshots. Offsets change only by their records.
+//!
+//! A *decision* is all that one request or timer produces: records, replies and timers. A [`Step`]
+//! collects it. A *modern* group is one whose coordinator assigns: a consumer (KIP-848), share or
+//! streams group.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -287,6 +291,7 @@ impl Machine for GroupMachine {
         }
 
         let reply = match request {
+            // A request that may destroy offsets is wrapped with its sender, for `vltava undo`.
             GroupRequest::From(sender, request) => {
                 return self.decide_for(&sender, ticket, *request, now);
             }
@@ -298,6 +303,7 @@ impl Machine for GroupMachine {
                 self.sync(ticket, request, &mut step);
                 return step.out;
             }
+
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 GroupReply::ConsumerHeartbeat(self.consumer_heartbeat(&heartbeat, &mut step))
             }
@@ -313,6 +319,7 @@ impl Machine for GroupMachine {
             GroupRequest::DescribeConsumers { group_ids } => GroupReply::DescribeConsumers(
                 group_ids.iter().map(|group| self.describe_consumer(group)).collect(),
             ),
+
             GroupRequest::CommitOffsets { request, version } => {
                 self.commit_offsets(ticket, &request, version, &mut step);
                 return step.out;
@@ -325,6 +332,8 @@ impl Machine for GroupMachine {
                 GroupReply::Heartbeat(self.heartbeat(&request, &mut step))
             }
             GroupRequest::Leave(request) => GroupReply::Leave(self.leave(&request, &mut step)),
+
+            // Requests of tools, of tests and of the broker itself.
             GroupRequest::ExpireSessions(group) => self.expire_sessions(&group, &mut step),
             GroupRequest::List(request) => GroupReply::List(self.list(&request)),
             GroupRequest::Survey => GroupReply::Survey(self.survey()),
@@ -337,6 +346,7 @@ impl Machine for GroupMachine {
             GroupRequest::Delete { group_ids } => GroupReply::Delete(
                 group_ids.iter().map(|group| self.delete(group, &mut step)).collect(),
             ),
+
             GroupRequest::FetchOffsets { request, require_stable } => {
                 GroupReply::FetchOffsets(self.fetch_offsets(&request, require_stable))
             }
@@ -356,10 +366,12 @@ impl Machine for GroupMachine {
         matches!(timer, Timer::Expiry)
     }
 
-    /// Passes a due timer to its group, or runs the periodic removal of offsets.
+    /// Handles a timer that has come due: a deadline of a member or of a group, or the next removal of
+    /// offsets.
     fn fire(&mut self, timer: Timer, now: Millis) -> Decision<Self> {
         let mut step = self.step(now);
         match &timer {
+            // A member has missed a deadline.
             Timer::Session { group, member } => {
                 if let Some(group) = self.classic(group) {
                     group.session_ended(member, &mut step);
@@ -376,6 +388,8 @@ impl Machine for GroupMachine {
             Timer::ClassicSync { group, member } => {
                 self.member_timed_out(group, member, history::NOT_SYNCED, &mut step);
             }
+
+            // A group has waited long enough for its members.
             Timer::StreamsDelay(group) => self.streams_delay_ended(group, &mut step),
             Timer::Join(group) => {
                 if let Some(group) = self.classic(group) {
@@ -387,11 +401,14 @@ impl Machine for GroupMachine {
                     group.sync_timed_out(&mut step);
                 }
             }
+
             Timer::Expiry => {
                 self.expire(&mut step);
+                // Save the expired offsets, so that `vltava undo` can restore them.
                 self.report(&step.out.records, How::Expired, &Sender::default());
                 let interval_ms = self.settings.retention_check_interval_ms;
-                step.set_timer(Timer::Expiry, if step.is_full() { PAUSE_MS } else { interval_ms });
+                let pause_ms = if step.is_full() { PAUSE_MS } else { interval_ms };
+                step.set_timer(Timer::Expiry, pause_ms);
             }
             Timer::DeletedTopics => self.expire_deleted_topics(&mut step),
         }
@@ -420,8 +437,8 @@ impl Machine for GroupMachine {
         crate::transactional::append_refused(reply, code);
     }
 
-    /// Starts the timers of the loaded groups, and catches up with the topics that were deleted or
-    /// restored since the image `since`.
+    /// Called when the log has been replayed. Starts the timers of the loaded groups, and catches up with
+    /// the topics that were deleted, or restored by `vltava undo`, since the metadata image `since`.
     fn loaded(&mut self, since: &Image, now: Millis) -> Decision<Self> {
         self.is_loading = false;
 
@@ -446,29 +463,38 @@ impl Machine for GroupMachine {
 
         step.set_timer(Timer::Expiry, self.settings.retention_check_interval_ms);
 
+        // The log has copies of the offsets of deleted topics. Save them where `vltava undo` looks.
         self.store_receipts();
+        // A topic with offsets may have been deleted while no coordinator ran. If undo has restored an
+        // older topic in its place, its readers must join again.
         self.find_topics_deleted_before();
         self.rejoin_readers_of_namesakes(&mut step);
+
+        // The changes while the log was loaded.
         self.find_deleted_topics(since);
         self.expire_deleted_topics(&mut step);
         self.topics_restored(since, &mut step);
+
+        // Remove all members if the clients have been sent to another cluster.
         self.dismiss_moved_members(&mut step);
         step.out
     }
 
-    /// Applies new metadata: changed settings, a switch to a linked cluster, and changes of topics
-    /// and brokers, which can lead to new assignments and to deleted offsets.
+    /// Applies a new metadata image: changed settings, the move of all clients to another cluster (a
+    /// *switch*), and changes of topics and brokers, which can lead to new assignments and to deleted
+    /// offsets.
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
         if let Some(settings_now) = &self.settings_now {
             self.settings = settings_now();
         }
         let mut step = self.step(now);
         let before = std::mem::replace(&mut self.image, image.clone());
-        // Members are dismissed once, when the clients are first sent to another cluster.
+        // If this image is the first that sends the clients to another cluster, remove all members.
         if switches::moved(&before).is_none() {
             self.dismiss_moved_members(&mut step);
         }
 
+        // Of the brokers, only their racks matter to assignments.
         let racks_are_same = image.cluster.brokers.ptr_eq(&before.cluster.brokers);
         if image.topics.has_layout_of(&before.topics) && racks_are_same {
             // A new image arrives every half second, and most have no changes for groups.

@@ -146,7 +146,7 @@ impl Offsets {
         result
     }
 
-    /// Adds a committed offset.
+    /// Stores a group's committed offset for a partition, in place of any earlier one.
     pub(crate) fn put(
         &mut self,
         group: &str,
@@ -154,6 +154,7 @@ impl Offsets {
         partition: PartitionId,
         committed: Committed,
     ) {
+        // `entry` would allocate the group's name for each commit.
         if !self.committed.contains_key(group) {
             self.committed.insert(group.into(), Topics::new());
         }

@@ -105,13 +105,13 @@ impl ClassicGroup {
     pub(super) fn complete_join(&mut self, step: &mut Step) {
         step.cancel(Timer::Join(self.id.clone()));
         self.initial = None;
-        let gone: Vec<Arc<str>> = self
+        let absent: Vec<Arc<str>> = self
             .members
             .values()
             .filter(|member| member.joining.is_none() && member.instance_id.is_none())
             .map(|member| member.id.clone())
             .collect();
-        for member in &gone {
+        for member in &absent {
             debug!(group = %self.id, %member, "a member has not rejoined in time");
             self.dismiss(member, history::NOT_REJOINED, step);
         }

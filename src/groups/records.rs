@@ -131,11 +131,15 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
         }
         // All other keys begin with the group's name, and none uses the flexible encoding.
         other => {
-            let Some(kind) = other.kind() else { return Ok(Entry::Unknown(record_type.0)) };
+            let RecordType(type_code) = other;
+            let Some(kind) = other.kind() else { return Ok(Entry::Unknown(type_code)) };
             let group = GroupMetadataKey::decode(&mut key, 0)?.group;
             let key = GroupKey::decode(record.key.clone())?;
-            let value =
-                record.value.clone().map(|value| GroupValue::decode(other.0, value)).transpose()?;
+            let value = record
+                .value
+                .clone()
+                .map(|value| GroupValue::decode(type_code, value))
+                .transpose()?;
             Ok(Entry::Modern { kind, group, key, value })
         }
     }
@@ -154,6 +158,7 @@ fn decode_snapshot(group: &str, value: &Bytes) -> Result<ClassicGroup, DecodeErr
     let value = GroupMetadataValue::decode(&mut reader, version)?;
 
     let mut group = ClassicGroup::new(group.into(), value.current_state_timestamp);
+    // Old versions of the record do not say when the state began.
     if value.current_state_timestamp == -1 {
         group.state_since = None;
     }
@@ -183,22 +188,23 @@ fn decode_snapshot(group: &str, value: &Bytes) -> Result<ClassicGroup, DecodeErr
 /// Converts a member of a snapshot. The snapshot has its metadata only for the group's `protocol`.
 fn read_member(member: MemberMetadata, protocol: Option<&str>) -> Member {
     // Records of version 0 have no rebalance timeout.
-    let is_old = member.rebalance_timeout == -1;
+    let rebalance_timeout_ms = if member.rebalance_timeout == -1 {
+        member.session_timeout
+    } else {
+        member.rebalance_timeout
+    };
     let protocol = JoinGroupRequestProtocol {
         name: protocol.unwrap_or_default().into(),
         metadata: Bytes::copy_from_slice(&member.subscription),
         ..JoinGroupRequestProtocol::default()
     };
+
     Member {
         id: member.member_id.into(),
         instance_id: member.group_instance_id.map(Into::into),
         client_id: member.client_id,
         client_host: member.client_host,
-        rebalance_timeout_ms: if is_old {
-            member.session_timeout
-        } else {
-            member.rebalance_timeout
-        },
+        rebalance_timeout_ms,
         session_timeout_ms: member.session_timeout,
         protocols: vec![protocol],
         assignment: Bytes::copy_from_slice(&member.assignment),
@@ -278,6 +284,7 @@ pub(super) fn offset(
         ..OffsetCommitValue::default()
     };
 
+    // Mark an offset that was copied from a mirrored cluster. Version 1 has no tagged fields.
     if let Some(origin) = committed.origin
         && version >= 4
     {

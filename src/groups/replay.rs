@@ -91,6 +91,8 @@ impl GroupMachine {
     }
 
     /// Applies a record of a group with server-side assignment, and creates the group if necessary.
+    /// `written` is the record's timestamp, and a tombstone has no `value`.
+    ///
     /// Does nothing after loading, because such groups apply their records when they write them.
     fn apply_modern(
         &mut self,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::commit_messages::{CommitRequest, SentOffset};
+use crate::commit_messages::CommitRequest;
 use crate::consumer::heartbeat::ConsumerHeartbeat;
 use crate::consumer::regex::TopicFilter;
 use crate::describe::Filters;
@@ -22,7 +22,7 @@ use vltava_protocol::wire::messages::describe_groups::DescribedGroup;
 use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use vltava_protocol::wire::messages::leave_group::{
-    LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
+    LeaveGroupRequest, LeaveGroupResponse, MemberResponse,
 };
 use vltava_protocol::wire::messages::list_groups::ListGroupsResponse;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
@@ -215,6 +215,7 @@ impl GroupRequest {
     /// clients of this request understand.
     pub(crate) fn refused(&self, code: ErrorCode) -> GroupReply {
         let code = match self {
+            // This only wraps a request, which translates the code itself.
             Self::From(..) => code,
             Self::FetchOffsets { .. } => fetch_code(code),
             Self::Heartbeat(_) => heartbeat_code(code),
@@ -232,6 +233,7 @@ impl GroupRequest {
             Self::Sync(_) => {
                 GroupReply::Sync(SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
             }
+
             Self::Heartbeat(_) => {
                 let response = HeartbeatResponse { error_code, ..HeartbeatResponse::default() };
                 GroupReply::Heartbeat(response)
@@ -241,6 +243,7 @@ impl GroupRequest {
             Self::Share(_) => GroupReply::Share(Box::new(ShareReply::Refused(code))),
             Self::StreamsHeartbeat(_) => streams_heartbeat_refused(code),
             Self::DescribeStreams { group_ids } => describe_streams_refused(group_ids, code),
+
             Self::Leave(request) if code == ErrorCode::UnknownMemberId => {
                 GroupReply::Leave(all_members_unknown(request))
             }
@@ -248,21 +251,16 @@ impl GroupRequest {
                 error_code,
                 ..LeaveGroupResponse::default()
             }),
+
             Self::List(_) => {
                 GroupReply::List(ListGroupsResponse { error_code, ..ListGroupsResponse::default() })
             }
             Self::ExpireSessions(_) => GroupReply::ExpireSessions(code),
             Self::Survey => GroupReply::Survey(Vec::new()),
             Self::HasApplied(_) => GroupReply::HasApplied(false),
-            Self::Describe { group_ids, .. } => {
-                let describe = |group_id: &String| DescribedGroup {
-                    error_code,
-                    group_id: group_id.clone(),
-                    ..DescribedGroup::default()
-                };
-                GroupReply::Describe(group_ids.iter().map(describe).collect())
-            }
+            Self::Describe { group_ids, .. } => describe_classic_refused(group_ids, code),
             Self::Delete { group_ids } => delete_refused(group_ids, code),
+
             Self::CommitOffsets { request, .. } => GroupReply::CommitOffsets(request.refused(code)),
             Self::CommitInTransaction { request, .. } => {
                 GroupReply::CommitInTransaction(request.refused(code))
@@ -285,10 +283,12 @@ impl GroupRequest {
 /// A lower bound for the size in bytes of a commit's records.
 fn offset_bytes(group_id: &str, request: &impl CommitRequest) -> usize {
     const OFFSET_BYTES_MIN: usize = 41;
-    let bytes = |sent: SentOffset<'_>| {
-        OFFSET_BYTES_MIN + group_id.len() + sent.topic.len() + sent.metadata.map_or(0, str::len)
-    };
-    request.offsets().map(bytes).sum()
+    request
+        .offsets()
+        .map(|sent| {
+            OFFSET_BYTES_MIN + group_id.len() + sent.topic.len() + sent.metadata.map_or(0, str::len)
+        })
+        .sum()
 }
 
 fn heartbeat_refused(code: ErrorCode) -> GroupReply {
@@ -298,13 +298,22 @@ fn heartbeat_refused(code: ErrorCode) -> GroupReply {
     })
 }
 
+fn describe_classic_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
+    let groups = group_ids.iter().map(|group_id| DescribedGroup {
+        error_code: code.code(),
+        group_id: group_id.clone(),
+        ..DescribedGroup::default()
+    });
+    GroupReply::Describe(groups.collect())
+}
+
 fn describe_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
-    let describe = |group_id: &String| DescribedConsumerGroup {
+    let groups = group_ids.iter().map(|group_id| DescribedConsumerGroup {
         error_code: code.code(),
         group_id: group_id.clone(),
         ..DescribedConsumerGroup::default()
-    };
-    GroupReply::DescribeConsumers(group_ids.iter().map(describe).collect())
+    });
+    GroupReply::DescribeConsumers(groups.collect())
 }
 
 fn streams_heartbeat_refused(code: ErrorCode) -> GroupReply {
@@ -312,35 +321,32 @@ fn streams_heartbeat_refused(code: ErrorCode) -> GroupReply {
 }
 
 fn describe_streams_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
-    let describe = |group_id: &String| DescribedStreamsGroup {
+    let groups = group_ids.iter().map(|group_id| DescribedStreamsGroup {
         error_code: code.code(),
         group_id: group_id.clone(),
         ..DescribedStreamsGroup::default()
-    };
-    GroupReply::DescribeStreams(group_ids.iter().map(describe).collect())
+    });
+    GroupReply::DescribeStreams(groups.collect())
 }
 
 fn delete_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
-    let result = |group_id: &String| DeletableGroupResult {
+    let results = group_ids.iter().map(|group_id| DeletableGroupResult {
         error_code: code.code(),
         group_id: group_id.clone(),
         ..DeletableGroupResult::default()
-    };
-    GroupReply::Delete(group_ids.iter().map(result).collect())
+    });
+    GroupReply::Delete(results.collect())
 }
 
 /// The LeaveGroup response that reports every member as unknown.
 pub(super) fn all_members_unknown(request: &LeaveGroupRequest) -> LeaveGroupResponse {
-    let unknown = |member: &MemberIdentity| MemberResponse {
+    let members = request.members.iter().map(|member| MemberResponse {
         member_id: member.member_id.clone(),
         group_instance_id: member.group_instance_id.clone(),
         error_code: ErrorCode::UnknownMemberId.code(),
         ..MemberResponse::default()
-    };
-    LeaveGroupResponse {
-        members: request.members.iter().map(unknown).collect(),
-        ..LeaveGroupResponse::default()
-    }
+    });
+    LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() }
 }
 
 /// Translates the error of a failed append into one that clients of a coordinator understand.

@@ -37,8 +37,9 @@ impl GroupMachine {
     /// Commits the offsets of a restored topic, except for partitions in which the group has
     /// already committed since the topic was restored.
     ///
-    /// If the topic is not restored yet, a commit that is marked as early is kept until then. Any
-    /// other gets a retriable error.
+    /// `restoring` names the deleted topic; the tool of release 0.2.0 sends none. If that topic is not
+    /// restored yet, a commit that is marked as early (`is_ahead`) waits in memory until then. Any other
+    /// gets a retriable error.
     pub(super) fn restore_offsets(
         &mut self,
         mut request: OffsetCommitRequest,
@@ -48,6 +49,7 @@ impl GroupMachine {
         if let Some(Restoring { topic_id, is_ahead }) = restoring
             && !self.is_restored(&request, topic_id)
         {
+            // Drop an earlier attempt of this commit, and all that have waited too long.
             self.early_commits.retain(|early| {
                 let is_superseded =
                     early.topic_id == topic_id && early.request.group_id == request.group_id;
@@ -56,6 +58,8 @@ impl GroupMachine {
             if !is_ahead || self.early_commits.len() >= EARLY_COMMITS_MAX {
                 return request.refused(ErrorCode::CoordinatorLoadInProgress);
             }
+
+            // With the code `None`, this builds a response that accepts every partition.
             let response = request.refused(ErrorCode::None);
             self.early_commits.push(EarlyCommit { topic_id, received_at: step.now, request });
             return response;
@@ -69,13 +73,15 @@ impl GroupMachine {
                     .get(&request.group_id, &topic.name, partition.partition_index)
                     .is_none_or(|committed| Some(committed.topic_id) != current_id)
             });
+            // Only if the topic is known to be the restored one do the offsets get its id.
             topic.topic_id = if restoring.is_some() {
                 current_id.unwrap_or_default()
             } else {
                 TopicId::default()
             };
         }
-        write_offsets(&request.group_id, &request, None, step)
+        let expire_timestamp = None;
+        write_offsets(&request.group_id, &request, expire_timestamp, step)
     }
 
     /// Whether all topics of a commit were restored from the deleted topic `id`.

@@ -44,6 +44,8 @@ impl ConsumerSettings {
     /// Reads the `group.consumer.*` settings.
     fn from_config(config: &Config) -> Self {
         let policy = config.group_consumer_migration_policy().to_lowercase();
+
+        // There are only two assignors. An array keeps these settings `Copy`.
         let mut assignors = [None; 2];
         let names = config.group_consumer_assignors();
         let enabled = names.iter().filter_map(|name| Assignor::find(name));
@@ -51,25 +53,27 @@ impl ConsumerSettings {
             *slot = Some(assignor);
         }
 
+        let common = CommonSettings {
+            session_timeout_ms: bounded(
+                config.group_consumer_session_timeout_ms(),
+                config.group_consumer_min_session_timeout_ms(),
+                config.group_consumer_max_session_timeout_ms(),
+            ),
+            heartbeat_interval_ms: bounded(
+                config.group_consumer_heartbeat_interval_ms(),
+                config.group_consumer_min_heartbeat_interval_ms(),
+                config.group_consumer_max_heartbeat_interval_ms(),
+            ),
+            assignment_interval_ms: bounded(
+                config.group_consumer_assignment_interval_ms(),
+                config.group_consumer_min_assignment_interval_ms(),
+                config.group_consumer_max_assignment_interval_ms(),
+            ),
+            size_max: usize::try_from(config.group_consumer_max_size()).unwrap_or(1),
+        };
+
         Self {
-            common: CommonSettings {
-                session_timeout_ms: bounded(
-                    config.group_consumer_session_timeout_ms(),
-                    config.group_consumer_min_session_timeout_ms(),
-                    config.group_consumer_max_session_timeout_ms(),
-                ),
-                heartbeat_interval_ms: bounded(
-                    config.group_consumer_heartbeat_interval_ms(),
-                    config.group_consumer_min_heartbeat_interval_ms(),
-                    config.group_consumer_max_heartbeat_interval_ms(),
-                ),
-                assignment_interval_ms: bounded(
-                    config.group_consumer_assignment_interval_ms(),
-                    config.group_consumer_min_assignment_interval_ms(),
-                    config.group_consumer_max_assignment_interval_ms(),
-                ),
-                size_max: usize::try_from(config.group_consumer_max_size()).unwrap_or(1),
-            },
+            common,
             regex_refresh_interval_ms: Millis::from(
                 config.group_consumer_regex_refresh_interval_ms(),
             ),

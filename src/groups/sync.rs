@@ -94,10 +94,12 @@ impl ClassicGroup {
                     self.assign(request, step);
                 }
             }
+            // The leader was asked for its assignments again, without a rebalance, and they differ.
             State::Stable if self.is_reassigned(&request) => {
                 step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
                 self.rebalance_because("the leader's assignments have changed", step);
             }
+            // The leader has sent the assignments already, so the member gets its own at once.
             State::Stable => {
                 self.mark_synced(&request.member_id, step);
                 let assignment = self
@@ -134,16 +136,11 @@ impl ClassicGroup {
 
     fn check_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
-        // Protocol type and name are absent before version 5 (KIP-559), so a missing value always matches.
-        let differs = |asked: &Option<String>, ours: &Option<String>| match (asked, ours) {
-            (Some(asked), Some(ours)) => asked != ours,
-            _ => false,
-        };
 
         if request.generation_id != self.generation {
             Err(ErrorCode::IllegalGeneration)
-        } else if differs(&request.protocol_type, &self.protocol_type)
-            || differs(&request.protocol_name, &self.protocol)
+        } else if differs(request.protocol_type.as_deref(), self.protocol_type.as_deref())
+            || differs(request.protocol_name.as_deref(), self.protocol.as_deref())
         {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else {
@@ -151,6 +148,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Notes that a member has sent its SyncGroup, and cancels the timeout once all have.
     fn mark_synced(&mut self, member_id: &str, step: &mut Step) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
@@ -158,7 +156,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Stores the leader's assignments, and answers all waiting members once the record is committed.
+    /// Stores the assignments from the leader's SyncGroup, makes the group stable, and answers the members
+    /// that wait in SyncGroup. The replies are sent once the group's record is committed.
     fn assign(&mut self, request: SyncGroupRequest, step: &mut Step) {
         info!(group = %self.id, generation = self.generation, members = self.members.len(), "assignments received");
         let mut assignments: HashMap<String, Bytes> = request
@@ -305,11 +304,12 @@ impl ClassicGroup {
         step: &mut Step,
     ) -> Result<(), ErrorCode> {
         let instance_id = identity.group_instance_id.as_deref();
+        // Tools remove a static member by its instance id alone.
         let member_id: Arc<str> = if identity.member_id.is_empty() {
             let named = instance_id.and_then(|instance| self.instances.get(instance));
             named.cloned().ok_or(ErrorCode::UnknownMemberId)?
         } else if let Some(pending) = self.pending_joins.get(identity.member_id.as_str()).cloned() {
-            // The client has never joined with this id, so no rebalance depends on it.
+            // The client was given this id (KIP-394), but has never joined with it.
             self.remove(&pending);
             step.cancel_session_timer(&self.id, &pending);
             return Ok(());
@@ -320,11 +320,17 @@ impl ClassicGroup {
 
         let reason = identity.reason.as_deref().unwrap_or("not provided");
         info!(group = %self.id, member = %member_id, reason, "a member leaves the group");
-        self.dismiss(
-            &member_id,
-            &history::with_reason(history::LEFT, identity.reason.as_deref()),
-            step,
-        );
+        let action = history::with_reason(history::LEFT, identity.reason.as_deref());
+        self.dismiss(&member_id, &action, step);
         Ok(())
+    }
+}
+
+/// Whether a request's protocol type or name differs from the group's. Requests before version 5
+/// (KIP-559) have neither, so a missing value always matches.
+fn differs(sent: Option<&str>, ours: Option<&str>) -> bool {
+    match (sent, ours) {
+        (Some(sent), Some(ours)) => sent != ours,
+        _ => false,
     }
 }

@@ -59,6 +59,7 @@ impl GroupMachine {
                 request.group_instance_id.as_deref(),
                 generation,
             ),
+            // A consumer, share or streams group.
             Some(group) => {
                 let committer = Committer {
                     member_id: &request.member_id,
@@ -71,11 +72,12 @@ impl GroupMachine {
                     code => code,
                 })
             }
-            // A member that comes from a linked cluster must join here first.
+            // The member may have moved here from a mirrored cluster. This error makes it join again.
             None if generation >= 0 && self.is_linked_to_other_cluster() => {
                 Err(ErrorCode::UnknownMemberId)
             }
             None if generation >= 0 => Err(for_version(ErrorCode::GroupIdNotFound)),
+            // A producer that names no member has no generation, and its commit creates the group.
             None => Ok(()),
         }
     }

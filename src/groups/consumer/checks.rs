@@ -29,6 +29,7 @@ pub(super) fn check(
     sender(request).check(needs_member_id, request.rack_id.as_deref())?;
 
     if epoch == 0 {
+        // A timeout of -1 means that the request leaves it out.
         if request.rebalance_timeout_ms == -1 {
             return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
         }
@@ -41,6 +42,7 @@ pub(super) fn check(
             ));
         }
     } else if epoch == LEFT_TEMPORARILY && request.instance_id.is_none() {
+        // Only a static member can leave temporarily.
         return Err(invalid("InstanceId can't be null."));
     } else if epoch < LEFT_TEMPORARILY {
         return Err(invalid("MemberEpoch is invalid."));

@@ -33,7 +33,8 @@ use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRes
 use vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription;
 
 impl GroupMachine {
-    /// Handles a classic JoinGroup request for a consumer group.
+    /// Handles a classic JoinGroup request for a consumer group (KIP-848). Unlike in a classic group, it
+    /// is answered at once.
     pub(crate) fn join_consumer_group(
         &mut self,
         ticket: Ticket,
@@ -52,11 +53,13 @@ impl GroupMachine {
         let epoch_before = group.epochs.group;
         match group.join_classic(request, context, &random_id, inputs, step) {
             Ok(response) => {
-                let is_settled =
+                let has_stable_assignment =
                     group.epochs.group == epoch_before && group.state() == State::Stable;
                 step.reply(ticket, GroupReply::Join(response));
-                // Try a downgrade: the new member may have replaced the last consumer-protocol member.
-                self.downgrade_without(&request.group_id, &[], is_settled, step);
+                // The new member may have replaced the last member of the consumer protocol. The group
+                // then becomes a classic group again.
+                let leaving = [];
+                self.downgrade_without(&request.group_id, &leaving, has_stable_assignment, step);
             }
             Err((code, member_id)) => step.refuse_join(ticket, &member_id, code),
         }
@@ -86,8 +89,8 @@ impl GroupMachine {
             .and_then(|classic| classic.protocols.first())
             .map(|(_, metadata)| metadata.clone())
             .unwrap_or_default();
-        let target = classic_protocol::without_epochs(&member.current.assigned);
-        let assignment = classic_protocol::write_assignment(&target, &metadata, &image);
+        let assigned = classic_protocol::without_epochs(&member.current.assigned);
+        let assignment = classic_protocol::write_assignment(&assigned, &metadata, &image);
 
         step.cancel(Timer::ClassicSync { group: group.id.clone(), member: member.id.clone() });
         step.set_session_timer(&group.id, &member.id, session_ms(&member));
@@ -119,7 +122,8 @@ impl GroupMachine {
 
         step.set_session_timer(&group.id, &member.id, session_ms(&member));
 
-        // Rejoining is useless until a new assignment is possible, and a client consumes nothing while it rejoins.
+        // A client consumes nothing while it rejoins, so ask for that only if it has an effect: if there
+        // is a newer target assignment, if one can be computed now, or if the member can take a step.
         let must_rejoin = member.current.epoch < group.epochs.assignment
             || group.can_assign(settings, step.now)
             || match member.current.state {
@@ -145,7 +149,7 @@ impl GroupMachine {
     ) -> LeaveGroupResponse {
         let group_id = &request.group_id;
         let mut response = LeaveGroupResponse::default();
-        let mut gone: Vec<Arc<str>> = Vec::new();
+        let mut leaving_ids: Vec<Arc<str>> = Vec::new();
         for identity in &request.members {
             let leaving = match self.groups.get(group_id.as_str()) {
                 Some(Group::Consumer(group)) => group.find_leaving_member(identity),
@@ -163,13 +167,14 @@ impl GroupMachine {
                 info!(group = %group_id, member = %member_id, reason, "a member leaves the group");
                 let action = history::with_reason(history::LEFT, identity.reason.as_deref());
                 self.record_member_event(group_id, std::slice::from_ref(&member_id), &action, step);
-                gone.push(member_id);
+                leaving_ids.push(member_id);
             }
         }
 
-        gone.sort_unstable();
-        gone.dedup();
-        self.fence(group_id, &gone, step);
+        leaving_ids.sort_unstable();
+        leaving_ids.dedup();
+        // Remove the members, and give their partitions to the others.
+        self.fence(group_id, &leaving_ids, step);
         response
     }
 }
@@ -290,6 +295,7 @@ impl ConsumerGroup {
     ) -> Result<JoinGroupResponse, (ErrorCode, String)> {
         let is_unnamed = request.member_id.is_empty();
         let member_id: Arc<str> = if is_unnamed { random_id } else { &request.member_id }.into();
+        // Errors carry an empty member id.
         let refuse = |code| (code, String::new());
 
         if inputs.settings.migration.is_disabled() {
@@ -301,10 +307,12 @@ impl ConsumerGroup {
         if !self.supports(request) {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
+        // A new dynamic member first gets its id, and joins again with it (KIP-394).
         if is_unnamed && context.version >= 4 && instance_id.is_none() {
             return Err((ErrorCode::MemberIdRequired, member_id.as_ref().into()));
         }
 
+        // The subscription is read from the metadata of the member's preferred protocol.
         let first = request.protocols.first().map(|protocol| protocol.metadata.clone());
         let sent_subscription = classic_protocol::subscription(&first.unwrap_or_default())
             .map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
@@ -320,6 +328,7 @@ impl ConsumerGroup {
                     return Err(refuse(ErrorCode::FencedInstanceId));
                 }
                 None if !is_unnamed => return Err(refuse(ErrorCode::UnknownMemberId)),
+                // A new static member, or the present holder of the instance id.
                 _ => {}
             }
         }
@@ -334,6 +343,7 @@ impl ConsumerGroup {
         self.reconcile(&member_id, has_changed, Some(&owned), inputs, step)
             .map_err(|error| refuse(error.code))?;
 
+        // The member has rejoined in time.
         self.volatile.told_to_rejoin.remove(&member_id);
         step.cancel(Timer::ClassicJoin { group: self.id.clone(), member: member_id.clone() });
         step.set_session_timer(&self.id, &member_id, Millis::from(request.session_timeout_ms));
@@ -368,6 +378,7 @@ fn updated_subscription(
     if sent.rack_id.is_some() {
         subscription.rack_id.clone_from(&sent.rack_id);
     }
+
     subscription.rebalance_timeout_ms = rebalance_timeout_ms(request, context.version);
     subscription.topics = sent.topics.iter().cloned().collect();
     // Classic members subscribe only by name. A static member may have replaced one with an expression.

@@ -70,7 +70,7 @@ fn describe_member(group: &ConsumerGroup, member: &Member, image: &Image) -> Des
         assignment: assignment(assigned, image),
         target_assignment: assignment(target, image),
         // On the wire, 0 is a classic member and 1 a member of the consumer protocol.
-        member_type: i8::from(!member.is_classic()),
+        member_type: if member.is_classic() { 0 } else { 1 },
         ..DescribedMember::default()
     }
 }

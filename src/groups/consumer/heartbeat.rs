@@ -1,6 +1,9 @@
 //! ConsumerGroupHeartbeat: a member joins, stays, changes its subscription or leaves, and gets its assignment.
 //!
 //! The request is checked completely before anything is changed.
+//!
+//! `vltava undo` can restore a deleted topic. If another topic has been created under its name
+//! meanwhile, that one is called its *namesake*, and is deleted to make way.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,6 +77,7 @@ impl GroupMachine {
         step: &mut Step,
     ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
         let request = &heartbeat.request;
+        // A member that has moved here from a mirrored cluster is told to join again.
         self.check_member_from_other_cluster(&request.group_id, request.member_epoch)?;
         // Checked first: an invalid expression must not create a group.
         if let Some(regex) = &request.subscribed_topic_regex
@@ -84,11 +88,13 @@ impl GroupMachine {
         }
         self.ensure_consumer_group(request, step)?;
 
+        // Only in version 0 does the coordinator choose the member id.
         let random_id =
             if request.member_id.is_empty() { self.random_uuid() } else { String::new() };
         let members_on_node = self.members_on_node(step.now);
         let image = self.image.clone();
         let settings = step.settings.consumer.with_group_overrides(&image, &request.group_id);
+        // The more members this node has, the longer the interval between heartbeats may become.
         let idle_ms = settings.common.idle_ms(members_on_node);
         let group = self.group_mut::<Consumer>(&request.group_id)?;
         let inputs = Inputs { image: &image, settings };
@@ -127,8 +133,9 @@ impl GroupMachine {
 }
 
 impl ConsumerGroup {
-    /// Takes a member through the steps of a heartbeat ([`crate::modern`]), and builds the
-    /// response.
+    /// Handles the heartbeat of a member that joins or stays: checks the sender, stores its
+    /// subscription, computes a new target assignment if one is due, moves the member one step towards
+    /// its target, and builds the response.
     ///
     /// A client without a member id gets `random_id`. `idle_ms` is the heartbeat interval while
     /// nothing changes.
@@ -148,6 +155,7 @@ impl ConsumerGroup {
         // From here on the only possible errors make the member join again.
         let member_id: Arc<str> =
             if sender.member_id.is_empty() { random_id } else { sender.member_id }.into();
+        // A static member has returned under a new member id.
         if let Some(old) = replaced {
             self.replace_member(&old, &member_id, step);
         }
@@ -167,6 +175,7 @@ impl ConsumerGroup {
         step.set_session_timer(&self.id, &member_id, inputs.settings.common.session_ms());
 
         let member = self.member(&member_id)?;
+        // A member that holds on to a namesake for too long is fenced, so that it gets the restored topic.
         if step.now - self.changed_at > NAMESAKE_REVOCATION_MS
             && self.keeps_namesake(member, inputs.image)
         {
@@ -183,16 +192,14 @@ impl ConsumerGroup {
             && request.topic_partitions.is_some();
         let is_full_request = request.member_epoch == 0 || has_all_fields;
         let has_assignment_changed = member.current.assigned != before.current.assigned;
+        let has_group_changed = has_changed_recently(self.changed_at, step.now);
+        let needs_assignment = is_full_request || has_assignment_changed;
+
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.as_ref().into()),
             member_epoch: member.current.epoch,
-            heartbeat_interval_ms: self.interval_ms(
-                member,
-                idle_ms,
-                has_changed_recently(self.changed_at, step.now),
-            ),
-            assignment: (is_full_request || has_assignment_changed)
-                .then(|| assignment_for_response(member)),
+            heartbeat_interval_ms: self.interval_ms(member, idle_ms, has_group_changed),
+            assignment: needs_assignment.then(|| assignment_for_response(member)),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }

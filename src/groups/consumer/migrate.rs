@@ -42,6 +42,7 @@ impl GroupMachine {
         let group_id = request.group_id.as_str();
         let is_joining = request.member_epoch == 0;
         let id: Arc<str> = group_id.into();
+
         let group = match self.groups.get_mut(group_id) {
             Some(Group::Consumer(_)) => return Ok(()),
             None if is_joining => ConsumerGroup::new(id.clone()),
@@ -59,6 +60,7 @@ impl GroupMachine {
             }
             Some(_) => return Err(other_kind(GroupKind::Consumer, group_id)),
         };
+
         self.groups.insert(id, Group::Consumer(Box::new(group)));
         Ok(())
     }
@@ -66,13 +68,13 @@ impl GroupMachine {
     /// Downgrades the group to a classic group if only classic members remain without the `leaving`
     /// members, which must be sorted. Returns false if the group stays as it is.
     ///
-    /// The remaining members must rejoin, unless `is_settled` says that they already have their
-    /// target assignments.
+    /// The remaining members must rejoin, unless `has_stable_assignment` says that they already have
+    /// their target assignments.
     pub(crate) fn downgrade_without(
         &mut self,
         group_id: &str,
         leaving: &[Arc<str>],
-        is_settled: bool,
+        has_stable_assignment: bool,
         step: &mut Step,
     ) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return false };
@@ -90,7 +92,7 @@ impl GroupMachine {
 
         self.downgrade(group_id, leaving, step);
         if let Some(group) = self.classic(group_id)
-            && !is_settled
+            && !has_stable_assignment
         {
             group.rebalance_because("the group was downgraded to the classic protocol", step);
         }
@@ -162,6 +164,7 @@ fn upgrade(
         let assignment = classic_protocol::assignment(&member.assignment).map_err(malformed)?;
         // A client's assignor can send user data with the partitions, but the coordinator's cannot.
         // librdkafka's standard assignors only echo the member's own data, which nobody reads.
+        // So only a custom assignor with user data prevents the upgrade.
         let is_standard = STANDARD_ASSIGNORS.contains(&&*protocol);
         if !is_standard && assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
             return Err(refuse_upgrade(
@@ -174,6 +177,7 @@ fn upgrade(
         members.push((member.id.clone(), convert_subscription(member, subscription), assigned));
     }
 
+    // A newcomer that replaces a static member needs no room of its own.
     let instance_id = newcomer.instance_id.as_deref();
     if !instance_id.is_some_and(|instance| classic.instances.contains_key(instance)) {
         let size_max = step.settings.consumer.common.size_max;
@@ -186,9 +190,12 @@ fn upgrade(
     let out = &mut step.out.records;
     out.push(records::group_tombstone(&classic.id));
     for (id, subscription, _) in &members {
-        group.write(Change::Profile(id.clone(), Some(Arc::new(subscription.clone()))), out);
+        let profile = Arc::new(subscription.clone());
+        group.write(Change::Profile(id.clone(), Some(profile)), out);
     }
-    group.write_epoch(generation, 0, out);
+    // The generation becomes the group's epoch. The hash of its topics is not computed yet.
+    let metadata_hash = 0;
+    group.write_epoch(generation, metadata_hash, out);
 
     // A client's assignor may have given a partition to several members. The first one keeps it.
     let mut taken = HashSet::new();
@@ -200,7 +207,9 @@ fn upgrade(
         target.retain(|_, partitions| !partitions.is_empty());
         group.write(Change::Target(id.clone(), Some(target)), out);
     }
-    group.write_target_epoch(0, out);
+    // With a time of 0, the next assignment need not wait for the assignment interval.
+    let assigned_at = 0;
+    group.write_target_epoch(assigned_at, out);
 
     for (id, _, assigned) in members {
         let current = Current {
@@ -291,6 +300,7 @@ fn to_classic_group(
 
     for member in group.members.values().filter(|member| without.binary_search(&member.id).is_err())
     {
+        // The caller has checked that all remaining members use the classic protocol.
         let Some(join_fields) = &member.profile.classic else { continue };
         let protocols =
             join_fields.protocols.iter().map(|(name, metadata)| JoinGroupRequestProtocol {
@@ -314,6 +324,7 @@ fn to_classic_group(
         classic.add(member, CONSUMER);
     }
 
+    // The assignments are encoded in the version of each member's metadata for the chosen protocol.
     classic.protocol = classic.select_protocol();
     classic.subscribed = classic.subscriptions();
     let protocol = classic.protocol.clone().unwrap_or_default();

@@ -162,7 +162,8 @@ impl Protocol for Consumer {
         topics.contains_key(topic) || resolved.values().any(|regex| regex.topics.contains(topic))
     }
 
-    fn reads_since(&self, assigned: &Owned, (_, topic, partition): Read<'_>) -> Option<i32> {
+    fn reads_since(&self, assigned: &Owned, read: Read<'_>) -> Option<i32> {
+        let (_, topic, partition) = read;
         assigned.get(&topic)?.get(&partition).copied()
     }
 
@@ -187,6 +188,8 @@ impl Protocol for Consumer {
         out.push(records::metadata(group_id, None));
     }
 
+    /// Applies a record of a consumer group, written at the time `written`, while the log is loaded.
+    /// Returns false if it is the group's tombstone.
     fn replay(
         group: &mut ConsumerGroup,
         key: GroupKey,
@@ -200,6 +203,7 @@ impl Protocol for Consumer {
                 group.changed_at = written;
             }
             (GroupKey::ConsumerGroupMetadata(_), None) => return false,
+            // Kafka wrote this record before 4.1. It is remembered only so that it gets its tombstone.
             (GroupKey::ConsumerGroupPartitionMetadata(_), value) => {
                 group.specific.has_partition_metadata = value.is_some();
             }
@@ -212,6 +216,7 @@ impl Protocol for Consumer {
             (GroupKey::ConsumerGroupRegularExpression(key), None) => {
                 group.specific.resolved.remove(&key.regular_expression);
             }
+            // All other records are about members and their assignments.
             (key, value) => {
                 if let Some(change) = records::decode(key, value) {
                     group.apply(change);

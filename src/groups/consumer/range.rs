@@ -22,7 +22,8 @@ struct Division {
     next: PartitionId,
 }
 
-/// Returns one target for each member of `spec`, in their order.
+/// Divides each topic into consecutive ranges of partitions, one for each subscriber. Returns the
+/// target assignment of each member of `spec`, in their order.
 pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     // Static members come first, by instance id, so that their ranges survive a restart.
     let mut order: Vec<usize> = (0..spec.members.len()).collect();
@@ -50,10 +51,14 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     for index in order {
         for topic in &spec.members[index].topics {
             let Some(division) = divisions.get_mut(topic) else { continue };
-            let more = i32::from(division.extra > 0);
-            division.extra -= more;
+            let mut size = division.quota;
+            if division.extra > 0 {
+                division.extra -= 1;
+                size += 1;
+            }
+
             let start = division.next;
-            division.next = (start + division.quota + more).min(division.partitions);
+            division.next = (start + size).min(division.partitions);
             if start < division.next {
                 targets[index].insert(*topic, (start..division.next).collect());
             }

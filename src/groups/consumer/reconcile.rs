@@ -29,7 +29,10 @@ pub(crate) struct Reconciler<'a> {
 }
 
 impl Reconciler<'_> {
-    /// The next assignment; the current one if the member cannot move.
+    /// Returns the member's next assignment and state, or the current ones if it cannot move.
+    ///
+    /// A `Stable` member has its whole target. An `Unrevoked` one must still give up partitions, and an
+    /// `Unreleased` one waits for partitions that other members must give up.
     ///
     /// # Errors
     /// `FENCED_MEMBER_EPOCH` if the member's state is unknown.
@@ -46,6 +49,7 @@ impl Reconciler<'_> {
                     current.clone()
                 }
             }
+            // A state from a later release is unknown here. The member can go on only if it owns nothing.
             MemberState::Unknown if self.owned.is_some_and(<[_]>::is_empty) => {
                 self.next(self.target_epoch)
             }
@@ -114,17 +118,17 @@ impl Reconciler<'_> {
         let mut assigned = Owned::new();
         let mut revoking = Owned::new();
         for (topic, partitions) in &self.current.assigned {
-            for (partition, since) in partitions {
+            for (partition, assigned_in_epoch) in partitions {
                 let is_kept = self.subscribed.contains(topic)
                     && self.target.get(topic).is_some_and(|target| target.contains(partition));
                 let into = if is_kept { &mut assigned } else { &mut revoking };
-                into.entry(*topic).or_default().insert(*partition, *since);
+                into.entry(*topic).or_default().insert(*partition, *assigned_in_epoch);
             }
         }
 
         // Find the partitions of the target that the member lacks, and that are free.
         let mut free: Vec<(TopicId, PartitionId)> = Vec::new();
-        let mut waits = false;
+        let mut waits_for_others = false;
         for (topic, partitions) in self.target {
             if !self.subscribed.contains(topic) {
                 continue;
@@ -134,7 +138,7 @@ impl Reconciler<'_> {
                     continue;
                 }
                 if self.is_owned_by_other(*topic, *partition) {
-                    waits = true;
+                    waits_for_others = true;
                 } else {
                     free.push((*topic, *partition));
                 }
@@ -150,7 +154,7 @@ impl Reconciler<'_> {
         for (topic, partition) in free {
             assigned.entry(topic).or_default().insert(partition, self.target_epoch);
         }
-        let state = if waits { MemberState::Unreleased } else { MemberState::Stable };
+        let state = if waits_for_others { MemberState::Unreleased } else { MemberState::Stable };
         self.with_state(self.target_epoch, state, assigned, Owned::new())
     }
 

@@ -48,19 +48,7 @@ group_records! {
 
 /// Converts a member's subscription to its record value.
 fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue {
-    let classic = subscription.classic.as_ref().map(|classic| ClassicMemberMetadata {
-        session_timeout_ms: classic.session_timeout_ms,
-        supported_protocols: classic
-            .protocols
-            .iter()
-            .map(|(name, metadata)| StoredProtocol {
-                name: name.clone(),
-                metadata: metadata.clone(),
-                ..Default::default()
-            })
-            .collect(),
-        ..Default::default()
-    });
+    let classic = subscription.classic.as_ref().map(write_classic);
     ConsumerGroupMemberMetadataValue {
         instance_id: subscription.instance_id.as_deref().map(Into::into),
         rack_id: subscription.rack_id.clone(),
@@ -75,6 +63,31 @@ fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue
     }
 }
 
+/// Converts what a member of the classic protocol has sent in its JoinGroup.
+fn write_classic(classic: &ClassicProtocol) -> ClassicMemberMetadata {
+    let protocols = classic.protocols.iter().map(|(name, metadata)| StoredProtocol {
+        name: name.clone(),
+        metadata: metadata.clone(),
+        ..Default::default()
+    });
+    ClassicMemberMetadata {
+        session_timeout_ms: classic.session_timeout_ms,
+        supported_protocols: protocols.collect(),
+        ..Default::default()
+    }
+}
+
+fn read_classic(classic: ClassicMemberMetadata) -> ClassicProtocol {
+    let protocols = classic
+        .supported_protocols
+        .into_iter()
+        .map(|protocol| (protocol.name, bytes::Bytes::copy_from_slice(&protocol.metadata)));
+    ClassicProtocol {
+        session_timeout_ms: classic.session_timeout_ms,
+        protocols: protocols.collect(),
+    }
+}
+
 fn read_member(value: ConsumerGroupMemberMetadataValue) -> Arc<Subscription> {
     Arc::new(Subscription {
         instance_id: value.instance_id.map(Into::into),
@@ -85,14 +98,7 @@ fn read_member(value: ConsumerGroupMemberMetadataValue) -> Arc<Subscription> {
         regex: value.subscribed_topic_regex.unwrap_or_default(),
         rebalance_timeout_ms: value.rebalance_timeout_ms,
         assignor: value.server_assignor,
-        classic: value.classic_member_metadata.map(|classic| ClassicProtocol {
-            session_timeout_ms: classic.session_timeout_ms,
-            protocols: classic
-                .supported_protocols
-                .into_iter()
-                .map(|protocol| (protocol.name, bytes::Bytes::copy_from_slice(&protocol.metadata)))
-                .collect(),
-        }),
+        classic: value.classic_member_metadata.map(read_classic),
     })
 }
 

@@ -54,12 +54,27 @@ pub(crate) fn compile(expression: &str) -> Result<Pattern, ApiError> {
     })
 }
 
+/// Those of `names` that match `pattern`. Fails at the first name that cannot be matched.
+fn matching_names<'a>(
+    pattern: &Pattern,
+    names: impl Iterator<Item = &'a Arc<str>>,
+) -> Result<BTreeSet<Arc<str>>, &'static str> {
+    let mut matches = BTreeSet::new();
+    for name in names {
+        if pattern.is_match(name)? {
+            matches.insert(name.clone());
+        }
+    }
+    Ok(matches)
+}
+
 /// Returns the topics that match `expression` and that the client may see, or `None` while a
 /// permission is not known yet. No topic matches if the expression needs too much memory or cannot
 /// be compiled (an earlier release may have accepted it).
 ///
-/// `candidates` saves trying all topics each time. It has the only names that can match, or `None`
-/// to try all. Afterwards it has the names that do match, whoever may see them.
+/// `candidates` is a cache that saves trying all topics each time. On entry it has the only names
+/// that can match, or `None` to try all. Afterwards it has the names that do match, whoever may see
+/// them. `filter` asks the authorizer, which may need time to answer.
 pub(crate) fn resolve(
     expression: &str,
     candidates: &mut Option<BTreeSet<Arc<str>>>,
@@ -68,17 +83,12 @@ pub(crate) fn resolve(
 ) -> Option<BTreeSet<String>> {
     let Ok(pattern) = re2::compile(expression) else { return Some(BTreeSet::new()) };
 
-    let matching = |name: &Arc<str>| match pattern.is_match(name) {
-        Ok(is_match) => is_match.then(|| Ok(name.clone())),
-        Err(why) => Some(Err(why)),
-    };
-    let matches: Result<_, _> = match candidates.take() {
-        None => image.topics.names().filter_map(matching).collect(),
-        Some(names) => names
-            .iter()
-            .filter(|name| image.topics.id(name).is_some())
-            .filter_map(matching)
-            .collect(),
+    let matches = match candidates.take() {
+        None => matching_names(&pattern, image.topics.names()),
+        // A candidate may have been deleted since.
+        Some(names) => {
+            matching_names(&pattern, names.iter().filter(|name| image.topics.id(name).is_some()))
+        }
     };
     let names = match matches {
         Ok(names) => candidates.insert(names),
@@ -92,10 +102,11 @@ pub(crate) fn resolve(
         }
     };
 
+    let TopicFilter(may_see) = filter;
     let mut topics = BTreeSet::new();
     let mut are_permissions_known = true;
     for name in names.iter() {
-        match (filter.0)(name) {
+        match may_see(name) {
             Some(true) => {
                 topics.insert(name.to_string());
             }

@@ -49,8 +49,10 @@ impl ConsumerGroup {
             self.resolve_regexes(postponed.as_deref(), filter, inputs, step);
 
         let changed = names_changed || regex_changed;
+        // A new group still has epoch 0, and needs its first assignment.
         let must_raise = changed || matches_changed || assignor_changed || self.epochs.group == 0;
         self.raise_epoch_if(must_raise, inputs.image, step);
+        // If an expression still waits for a permission, the next heartbeat checks the topics again.
         self.has_checked_topics = is_complete;
         changed
     }
@@ -68,6 +70,7 @@ impl ConsumerGroup {
         step: &mut Step,
     ) -> (bool, bool) {
         let refresh_ms = inputs.settings.regex_refresh_interval_ms;
+        // An expression is resolved again at the refresh interval, and when topics have changed since.
         let is_due = |expression: &str, resolved: Option<&Resolved>| match resolved {
             None => postponed != Some(expression),
             Some(resolved) => {
@@ -83,6 +86,8 @@ impl ConsumerGroup {
             .filter(|expression| is_due(expression, self.specific.resolved.get(*expression)))
             .cloned()
             .collect();
+
+        // Drop the cached matches of expressions that no member uses.
         self.volatile
             .candidates
             .retain(|expression, _| self.specific.regexes.contains_key(expression));
@@ -162,6 +167,7 @@ pub(super) fn updated(
 
     subscription.client_id.clone_from(&context.client_id);
     subscription.client_host.clone_from(&context.client_host);
+    // A static member may have replaced one that used the classic protocol.
     subscription.classic = None;
     subscription
 }

@@ -97,7 +97,10 @@ impl ConsumerGroup {
         subscription.topics.iter().chain(resolved.flat_map(|resolved| &resolved.topics))
     }
 
-    /// Builds the assignor's input. `empty` stands in for members that have no target yet.
+    /// Builds the assignor's input: each member with its topics and its previous target, and each
+    /// topic's number of partitions. `empty` stands in for the target of a member that has none yet.
+    ///
+    /// Members and topics are put in the order of Java's hash tables, so that the result equals Kafka's.
     fn spec<'a>(&'a self, image: &Image, empty: &'a Target) -> Spec<'a> {
         let mut partitions = HashMap::new();
         let mut topic_ids: HashMap<&str, Option<TopicId>> = HashMap::new();
@@ -110,7 +113,8 @@ impl ConsumerGroup {
             }
         }
 
-        let members = self.members.values().map(|member| {
+        let mut members = Vec::with_capacity(self.members.len());
+        for member in self.members.values() {
             // A topic can match both a name and the regular expression.
             let mut seen = BTreeSet::new();
             let topics: Vec<TopicId> = java_set_of_names(self.subscribed_topics(&member.profile))
@@ -118,14 +122,13 @@ impl ConsumerGroup {
                 .filter_map(|name| topic_ids.get(name).copied().flatten())
                 .filter(|topic| seen.insert(*topic))
                 .collect();
-            SpecMember {
+            members.push(SpecMember {
                 id: &member.id,
                 instance_id: member.profile.instance_id.as_deref(),
                 topics,
                 current: self.target(&member.id).unwrap_or(empty),
-            }
-        });
-        let mut members: Vec<SpecMember<'a>> = members.collect();
+            });
+        }
         java_order(&mut members);
         Spec { members, is_homogeneous: self.is_homogeneous(), partitions }
     }

@@ -10,8 +10,10 @@ use crate::modern::assign::{Spec, Target};
 use crate::modern::java::{java_keys, java_partitions, java_set_of_topics};
 use vltava_protocol::types::{PartitionId, TopicId};
 
-/// Returns one target for each member of `spec`, in their order.
+/// Spreads all partitions evenly over the members, and moves as few as possible. Returns the target
+/// assignment of each member of `spec`, in their order.
 pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
+    // All members have the same topics.
     let subscribed = spec.members.first().map_or(&[][..], |member| &member.topics);
     if subscribed.is_empty() {
         return vec![Target::new(); spec.members.len()];
@@ -27,26 +29,10 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     let mut targets = Vec::with_capacity(members);
     let mut unfilled = Vec::new();
     for (index, member) in spec.members.iter().enumerate() {
-        let mut bonus = usize::from(extra > 0);
-        let mut room = quota + bonus;
-        let mut target = member.current.clone();
-        target.retain(|topic, _| subscribed.contains(topic));
-        for topic in java_keys(member.current) {
-            let Some(partitions) = target.get_mut(&topic) else { continue };
-            if partitions.len() <= room {
-                room -= partitions.len();
-                continue;
-            }
-            let ordered = java_partitions(partitions.iter().copied());
-            for partition in ordered.into_iter().skip(room) {
-                partitions.remove(&partition);
-                free.push((topic, partition));
-            }
-            room = 0;
-            if partitions.is_empty() {
-                target.remove(&topic);
-            }
-        }
+        // `bonus` is 1 while one of the `extra` partitions is left for this member.
+        let mut bonus = if extra > 0 { 1 } else { 0 };
+        let (target, mut room) =
+            keep_previous(member.current, &subscribed, quota + bonus, &mut free);
 
         // A member that does not need the extra partition leaves it to later members, if there are enough of them.
         if room > 0 && bonus > 0 && members - index > extra {
@@ -68,6 +54,39 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
         }
     }
     targets
+}
+
+/// Lets a member keep at most `room` partitions of its `previous` target, in the `subscribed` topics,
+/// and adds the others to `free`. Returns those that it keeps, and how many more it has room for.
+///
+/// Topics and partitions are visited in the order of Java's hash tables, as in Kafka.
+fn keep_previous(
+    previous: &Target,
+    subscribed: &HashSet<TopicId>,
+    mut room: usize,
+    free: &mut Vec<(TopicId, PartitionId)>,
+) -> (Target, usize) {
+    let mut target = previous.clone();
+    target.retain(|topic, _| subscribed.contains(topic));
+
+    for topic in java_keys(previous) {
+        let Some(partitions) = target.get_mut(&topic) else { continue };
+        if partitions.len() <= room {
+            room -= partitions.len();
+            continue;
+        }
+
+        let ordered = java_partitions(partitions.iter().copied());
+        for partition in ordered.into_iter().skip(room) {
+            partitions.remove(&partition);
+            free.push((topic, partition));
+        }
+        room = 0;
+        if partitions.is_empty() {
+            target.remove(&topic);
+        }
+    }
+    (target, room)
 }
 
 /// Returns the partitions that are in no member's previous target, and the total number of

@@ -44,7 +44,8 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
 }
 
 impl Builder {
-    /// Starts from the previous target assignment.
+    /// Starts from the previous target assignment: each member keeps its partitions of the topics that
+    /// it still subscribes to, and all other partitions have no owner.
     fn new(spec: &Spec<'_>) -> Self {
         let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (index, member) in spec.members.iter().enumerate() {
@@ -52,6 +53,7 @@ impl Builder {
                 subscribers.entry(*topic).or_default().push(index);
             }
         }
+
         let mut owners: HashMap<TopicId, Vec<Option<usize>>> = subscribers
             .keys()
             .map(|topic| {
@@ -136,8 +138,8 @@ impl Builder {
         }
     }
 
-    /// Moves partitions of one topic from members with the most to members with the fewest. Returns the number of
-    /// moves.
+    /// Moves partitions of one topic from the subscribers with the most partitions, counted over all
+    /// topics, to those with the fewest, until they differ by at most one. Returns the number of moves.
     fn balance_topic(&mut self, topic: TopicId) -> usize {
         let Some(subscribers) = self.subscribers.get(&topic) else { return 0 };
         let Some(owners) = self.owners.get_mut(&topic) else { return 0 };
@@ -164,11 +166,13 @@ impl Builder {
                     None => balancer.exclude_most(),
                 }
             };
+
             let to = balancer.next_least(&self.sizes);
             // The `next_least` call may have made the members' loads equal.
             if balancer.is_balanced() {
                 break;
             }
+
             let slot =
                 usize::try_from(partition).ok().and_then(|position| owners.get_mut(position));
             if let Some(slot) = slot {

@@ -128,13 +128,17 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
     }
 
     fn tombstones(&self, out: &mut Vec<StoredRecord>) {
-        let members = || self.members.keys().cloned();
-        let changes = members()
-            .map(|id| Change::Current(id, None))
-            .chain(self.targets.keys().map(|id| Change::Target(id.clone(), None)))
-            .chain([Change::TargetEpoch(None)])
-            .chain(members().map(|id| Change::Profile(id, None)));
-        out.extend(changes.map(|change| P::record(&self.id, &change)));
+        for id in self.members.keys() {
+            out.push(P::record(&self.id, &Change::Current(id.clone(), None)));
+        }
+        for id in self.targets.keys() {
+            out.push(P::record(&self.id, &Change::Target(id.clone(), None)));
+        }
+        out.push(P::record(&self.id, &Change::TargetEpoch(None)));
+
+        for id in self.members.keys() {
+            out.push(P::record(&self.id, &Change::Profile(id.clone(), None)));
+        }
         self.specific.tombstones(&self.id, out);
     }
 
@@ -143,6 +147,7 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
     }
 
     fn start_member_timers(&self, image: &Image, step: &mut Step) {
+        // A deliberate bug, which the simulator must find: sessions never end after a failover.
         if faults::is_planted("group-loaded-without-sessions") {
             return;
         }
@@ -170,15 +175,19 @@ impl GroupMachine {
     /// The group with this id, if it has the protocol `P`. Error: `GROUP_ID_NOT_FOUND`.
     pub(crate) fn group<P: Protocol>(&self, id: &str) -> Result<&GroupOf<P>, ApiError> {
         let group = self.groups.get(id).ok_or_else(|| no_such_group(id))?;
-        let group = group.modern().and_then(|group| (group as &dyn Any).downcast_ref());
-        group.ok_or_else(|| other_kind(P::KIND, id))
+        group
+            .modern()
+            .and_then(|group| (group as &dyn Any).downcast_ref())
+            .ok_or_else(|| other_kind(P::KIND, id))
     }
 
     /// Like [`Self::group`], but returns a mutable reference.
     pub(crate) fn group_mut<P: Protocol>(&mut self, id: &str) -> Result<&mut GroupOf<P>, ApiError> {
         let group = self.groups.get_mut(id).ok_or_else(|| no_such_group(id))?;
-        let group = group.modern_mut().and_then(|group| (group as &mut dyn Any).downcast_mut());
-        group.ok_or_else(|| other_kind(P::KIND, id))
+        group
+            .modern_mut()
+            .and_then(|group| (group as &mut dyn Any).downcast_mut())
+            .ok_or_else(|| other_kind(P::KIND, id))
     }
 }
 

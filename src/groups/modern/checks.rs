@@ -84,20 +84,22 @@ impl<P: Protocol> GroupOf<P> {
     /// under a new member id, its earlier id is returned.
     ///
     /// The response that raised a member's epoch may have been lost. So the previous epoch is also
-    /// accepted, if `claims_only_own` confirms that the member reports nothing outside its
+    /// accepted, if `reports_only_assigned` confirms that the member reports nothing outside its
     /// assignment.
     ///
     /// Errors: `UNKNOWN_MEMBER_ID`, `FENCED_MEMBER_EPOCH`, `FENCED_INSTANCE_ID`, `UNRELEASED_INSTANCE_ID`.
     pub(crate) fn check_sender(
         &self,
         sender: Sender<'_>,
-        claims_only_own: impl FnOnce(&P::Assigned) -> bool,
+        reports_only_assigned: impl FnOnce(&P::Assigned) -> bool,
     ) -> Result<Option<Arc<str>>, ApiError> {
         let Sender { member_id, epoch, .. } = sender;
         if epoch != 0 {
             let current = &self.find(sender)?.current;
-            let is_late = epoch < current.epoch && epoch == current.previous_epoch;
-            if epoch == current.epoch || (is_late && claims_only_own(&current.assigned)) {
+            let is_previous_epoch = epoch < current.epoch && epoch == current.previous_epoch;
+            if epoch == current.epoch
+                || (is_previous_epoch && reports_only_assigned(&current.assigned))
+            {
                 return Ok(None);
             }
             return Err(fenced(P::KIND, epoch, current.epoch, current.previous_epoch));
@@ -109,6 +111,8 @@ impl<P: Protocol> GroupOf<P> {
             None => Ok(None),
             // The same member joins again, because the response to its first heartbeat was lost.
             Some(owner) if owner.id.as_ref() == member_id => Ok(None),
+            // The new member takes over from a holder that has left temporarily, or that uses the classic
+            // protocol, in which a static member stops without leaving.
             Some(owner) if owner.is_classic() || owner.current.epoch == LEFT_TEMPORARILY => {
                 Ok(Some(owner.id.clone()))
             }

@@ -11,6 +11,7 @@ use vltava_metadata::Image;
 /// The hash of one topic: its id, its name, and the racks of each partition's replicas. 0 if the topic does not exist.
 fn topic_hash(name: &str, image: &Image) -> i64 {
     let Some(topic) = image.topics.by_name(name) else { return 0 };
+    // The first byte is the version of the format.
     let mut bytes = vec![0u8];
     // Kafka hashes a UUID as two little-endian longs.
     let (high, low) = topic.id.as_bytes().split_at(8);
@@ -22,10 +23,15 @@ fn topic_hash(name: &str, image: &Image) -> i64 {
     bytes.extend(partitions.to_le_bytes());
     for (id, partition) in topic.partitions.iter() {
         bytes.extend(id.to_le_bytes());
-        let rack = |node: &i32| image.cluster.brokers.get(node)?.rack.as_deref();
-        let mut racks: Vec<&str> = partition.replicas.iter().filter_map(rack).collect();
+
+        let mut racks: Vec<&str> = partition
+            .replicas
+            .iter()
+            .filter_map(|node| image.cluster.brokers.get(node)?.rack.as_deref())
+            .collect();
         racks.sort_unstable();
         for rack in racks {
+            // A rack has its length before it too.
             let units = i32::try_from(rack.encode_utf16().count()).unwrap_or(i32::MAX);
             bytes.extend(units.to_le_bytes());
             put_text(&mut bytes, rack);

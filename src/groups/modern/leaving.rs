@@ -28,6 +28,7 @@ impl GroupMachine {
 
         // A static member that leaves temporarily keeps its assignment, so that a restart does not affect the others.
         if sender.epoch == LEFT_TEMPORARILY {
+            // It has stopped, so it has nothing left to revoke.
             let revoking = Default::default();
             let mut left = Current { epoch: LEFT_TEMPORARILY, revoking, ..member.current };
             P::suspend(&mut left.assigned);

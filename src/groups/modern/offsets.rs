@@ -43,6 +43,7 @@ pub(crate) fn check_commit<'a>(
     committer: Committer<'_>,
     mut partitions: impl Iterator<Item = Read<'a>>,
 ) -> Result<(), ErrorCode> {
+    // A client outside the group, such as a tool, may commit while there are no members.
     if committer.epoch < 0 && group.member_count() == 0 {
         return Ok(());
     }
@@ -50,16 +51,20 @@ pub(crate) fn check_commit<'a>(
     // Before version 3 of TxnOffsetCommit the request does not name the member.
     let is_unnamed =
         committer.epoch == -1 && committer.member_id.is_empty() && committer.instance_id.is_none();
-    if committer.version.is_none() && is_unnamed {
+    let is_transactional = committer.version.is_none();
+    if is_transactional && is_unnamed {
         return Ok(());
     }
 
+    // A deliberate bug, which the simulator must find: a removed member may still commit.
     if faults::is_planted("group-removed-member-commits")
         && group.reader(committer.member_id).is_none()
     {
         return Ok(());
     }
+
     let member = group.reader(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+    // Member epochs exist only from version 9 of OffsetCommit on.
     if !member.is_classic && committer.version.is_some_and(|version| version < 9) {
         return Err(ErrorCode::UnsupportedVersion);
     }

@@ -39,7 +39,8 @@ impl<P: Protocol> GroupOf<P> {
         step.cancel_all(&self.id, old);
     }
 
-    /// Stores a member's profile, unless the group has it already. Returns whether it was stored.
+    /// Stores what a member reports about itself, such as its subscription, and notes the change in the
+    /// group's history. Returns false, and does nothing, if the group has this `profile` already.
     pub(crate) fn store_profile(
         &mut self,
         member_id: &Arc<str>,
@@ -48,7 +49,7 @@ impl<P: Protocol> GroupOf<P> {
     ) -> bool {
         match self.members.get(member_id) {
             Some(member) if *member.profile == profile => return false,
-            // A classic member sends another profile in each rebalance.
+            // A classic member sends another profile in each rebalance, which is not worth an event.
             Some(member) if member.is_classic() => {}
             Some(_) => {
                 let (client_id, host) = P::client(&profile);
@@ -64,6 +65,7 @@ impl<P: Protocol> GroupOf<P> {
                 step.record_member_event(&self.id, client_id, host, history::JOINED)
             }
         }
+
         let change = Change::Profile(member_id.clone(), Some(Arc::new(profile)));
         self.write(change, &mut step.out.records);
         true

@@ -34,23 +34,26 @@ pub(crate) fn assign(
 type Part = (TopicId, PartitionId);
 
 /// Spreads the partitions of all topics at once, over members that have the same subscription.
+/// Returns the target assignment of each member, in their order.
 fn assign_all_topics_together(members: &[SpecMember<'_>], assignable: &Partitions) -> Vec<Target> {
     let topics = members.first().map_or(&[][..], |member| &member.topics);
     let parts: Vec<Part> = topics.iter().flat_map(|topic| parts_of(*topic, assignable)).collect();
-    let wanted: BTreeSet<Part> = parts.iter().copied().collect();
-    let held = members.iter().map(|member| {
-        let held = java_keys(member.current).into_iter().flat_map(|topic| {
-            let partitions = member.current[&topic].iter().copied();
-            java_partitions(partitions).into_iter().map(move |partition| (topic, partition))
-        });
-        held.filter(|part| wanted.contains(part)).collect()
-    });
+    let assignable_parts: BTreeSet<Part> = parts.iter().copied().collect();
+
+    // What each member has now, in Java's order, without partitions that can no longer be assigned.
+    let mut held = Vec::with_capacity(members.len());
+    for member in members {
+        let mut current = Vec::new();
+        for topic in java_keys(member.current) {
+            let partitions = java_partitions(member.current[&topic].iter().copied());
+            current.extend(partitions.into_iter().map(|partition| (topic, partition)));
+        }
+        current.retain(|part| assignable_parts.contains(part));
+        held.push(current);
+    }
 
     let subscribers: Vec<usize> = (0..members.len()).collect();
-    // Java's hash code for a record class of topic id and partition.
-    let hash =
-        |(topic, partition): &Part| uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition);
-    let assigned = spread(&parts, &subscribers, held.collect(), hash);
+    let assigned = spread(&parts, &subscribers, held, java_hash);
 
     let mut targets = vec![Target::new(); members.len()];
     for (target, parts) in targets.iter_mut().zip(assigned) {
@@ -59,6 +62,12 @@ fn assign_all_topics_together(members: &[SpecMember<'_>], assignable: &Partition
         }
     }
     targets
+}
+
+/// Java's hash code for a record class of topic id and partition.
+fn java_hash(part: &Part) -> i32 {
+    let (topic, partition) = part;
+    uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition)
 }
 
 /// Spreads the partitions of each topic over the members that subscribe to it.
@@ -103,7 +112,8 @@ fn spread<P: Copy + Ord>(
         return vec![Vec::new(); held.len()];
     }
 
-    // How many members share a partition, and how many partitions each member gets.
+    // `sharing` members share each partition, and a member gets `each` partitions on average. Rounding
+    // the running total up turns that fraction into whole quotas.
     let sharing = subscribers.len().div_ceil(parts.len());
     let each = (sharing * parts.len()) as f64 / subscribers.len() as f64;
     let mut quotas = vec![0; held.len()];
@@ -112,7 +122,8 @@ fn spread<P: Copy + Ord>(
         quotas[*member] = total_for_first(index + 1) - total_for_first(index);
     }
 
-    // All partitions, in the order in which Kafka inserts them into its hash table.
+    // Find the members that share each partition now, and list all partitions in the order in which
+    // Kafka inserts them into its hash table.
     let mut inserted: Vec<P> = Vec::with_capacity(parts.len());
     let mut sharers: BTreeMap<P, BTreeSet<usize>> = BTreeMap::new();
     for (member, held) in held.iter().enumerate() {
@@ -147,15 +158,17 @@ fn spread<P: Copy + Ord>(
         }
     }
 
-    // In Kafka's hash table, later elements of a bucket come before earlier ones.
+    // Give the partitions that lack members to the members below their quota. In Kafka's hash table,
+    // later elements of a bucket come before earlier ones.
     let capacity = sized_capacity(parts.len(), inserted.len());
     let order = in_java_order(inserted.into_iter().rev(), capacity, &hash);
     fill(&order, sharing, &quotas, &mut sharers, &mut held);
     held
 }
 
-/// Gives each partition with fewer than `sharing` members to members that are below their quota, in
-/// turn.
+/// Gives each of `parts` that has fewer than `sharing` members to members that are below their quota,
+/// round robin. `sharers` has the members of each partition, and `held` the partitions of each
+/// member. Both are updated.
 fn fill<P: Copy + Ord>(
     parts: &[P],
     sharing: usize,
@@ -165,6 +178,7 @@ fn fill<P: Copy + Ord>(
 ) {
     let mut unfilled: Vec<usize> =
         (0..held.len()).filter(|member| held[*member].len() < quotas[*member]).collect();
+    // The position in `unfilled` of the member whose turn it is.
     let mut next = 0;
 
     for part in parts {
@@ -182,6 +196,7 @@ fn fill<P: Copy + Ord>(
 
             held[member].push(*part);
             if held[member].len() >= quotas[member] {
+                // The following member moves up into this position.
                 unfilled.remove(next);
             } else {
                 next += 1;

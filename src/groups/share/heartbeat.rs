@@ -91,6 +91,7 @@ impl GroupMachine {
         step: &mut Step,
     ) -> Result<Answer, ApiError> {
         let request = &heartbeat.request;
+        // A member that has moved here from a mirrored cluster is told to join again.
         self.check_member_from_other_cluster(&request.group_id, request.member_epoch)?;
         let group_id = request.group_id.as_str();
         let is_new = !self.groups.contains_key(group_id);
@@ -132,9 +133,11 @@ impl GroupMachine {
 }
 
 impl ShareGroup {
-    /// Takes a member through the steps of a heartbeat ([`crate::modern`]). Returns the response,
-    /// and the request to initialize partitions that have no state yet. `idle_ms` is the heartbeat
-    /// interval while nothing changes.
+    /// Handles the heartbeat of a member that joins or stays: stores its subscription, computes a new
+    /// target assignment if one is due, and gives the member its part of it.
+    ///
+    /// Returns the response, and the request that has the share coordinator initialize the partitions
+    /// without state. `idle_ms` is the heartbeat interval while nothing changes.
     fn heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
@@ -152,20 +155,22 @@ impl ShareGroup {
         let has_changed = subscription.topics != before.profile.topics;
         self.store_profile(&before.id, subscription, step);
 
-        let is_settled = !self.epochs.is_assignment_due();
+        let is_assignment_current = !self.epochs.is_assignment_due();
         let stateless = self.partitions_without_state(inputs, step.now);
-        // A new epoch is also needed to repeat an initialization, and to assign partitions whose
-        // initialization has finished since the last assignment.
+        // A new epoch is also needed to repeat an initialization, because each request for a partition
+        // must have a higher one, and to assign partitions whose initialization has finished since.
         let must_raise = has_changed
             || self.was_asked_about(&stateless)
-            || (is_settled && self.has_unassigned(inputs.image, step.now));
+            || (is_assignment_current && self.has_unassigned(inputs.image, step.now));
         let has_raised = self.raise_epoch_if(must_raise, inputs.image, step);
+
         self.assign_if_due(inputs, step);
         self.reconcile(&before.id, has_raised, inputs.image, step);
         let initialize = self.initialize(stateless, step);
         step.set_session_timer(&self.id, &before.id, inputs.settings.common.session_ms());
 
         let member = self.member(&before.id)?;
+        // Ask for the next heartbeat soon while the share coordinator has not answered, or after a change.
         let has_changed_recently = self.volatile.calls.are_open(step.now)
             || step.now.saturating_sub(self.changed_at) < RECENT_CHANGE_MS;
         let is_full_request = request.member_epoch == 0 || request.subscribed_topic_names.is_some();

@@ -32,13 +32,15 @@ pub struct Outcome {
 }
 
 impl ShareGroup {
-    /// The partitions of the members' topics for which the share coordinator must initialize state now.
+    /// The partitions of the members' topics for which the share coordinator must be asked to initialize
+    /// state now. Those with a recent request that is still unanswered are left out.
     pub(super) fn partitions_without_state(
         &self,
         inputs: Inputs<'_>,
         now: Millis,
     ) -> BTreeMap<TopicId, TopicState> {
         let paused_until = self.volatile.paused_until;
+        // The backoff after a refusal. The lower bound ends it if the clock was set back.
         let is_paused = (paused_until.saturating_sub(PAUSE_MS)..paused_until).contains(&now);
         let calls = &self.volatile.calls;
         let image = inputs.image;
@@ -108,17 +110,19 @@ impl ShareGroup {
 }
 
 impl GroupMachine {
-    /// Handles the share coordinator's answer to a request to initialize state.
+    /// Handles the share coordinator's answer to a request to initialize state. Partitions that have
+    /// their state can be assigned from now on, and the refused ones are tried again later.
     pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
         // The group may have been deleted while the request was in flight.
         let Ok(group) = self.group_mut::<Share>(group_id) else { return };
         let Outcome { epoch, begun, refused, fenced_by } = outcome;
         let group_epoch = group.epochs.group;
-        let begun = group.volatile.calls.answered(begun, epoch, group_epoch);
+        // Ignore the answer for partitions that have been asked about again since.
+        let initialized = group.volatile.calls.answered(begun, epoch, group_epoch);
         let refused = group.volatile.calls.answered(refused, epoch, group_epoch);
 
         let before = group.specific.states.clone();
-        group.specific.states.mark_initialized(&begun);
+        group.specific.states.mark_initialized(&initialized);
         group.specific.states.stop_initializing(&refused);
         if group.specific.states != before {
             group.write_states(&mut step.out.records);

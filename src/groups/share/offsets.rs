@@ -70,6 +70,8 @@ impl GroupMachine {
             let id: Arc<str> = request.group_id.as_str().into();
             self.groups.insert(id.clone(), Group::Share(Box::new(ShareGroup::new(id))));
         }
+
+        // The group must have no members, and no unanswered request to the share coordinator.
         let group = match self.idle_share_group(&request.group_id, step) {
             Ok(group) => group,
             Err(error) => {
@@ -84,7 +86,9 @@ impl GroupMachine {
 
         let mut response = AlterShareGroupOffsetsResponse::default();
         let mut starts: BTreeMap<TopicId, BTreeMap<PartitionId, Offset>> = BTreeMap::new();
-        let mut wanted: BTreeMap<TopicId, TopicState> = BTreeMap::new();
+        let mut to_initialize: BTreeMap<TopicId, TopicState> = BTreeMap::new();
+
+        // Collect the partitions that exist, with their new start offsets.
         for requested in &request.topics {
             let topic = image.topics.by_name(&requested.topic_name);
             let mut answered = AlterShareGroupOffsetsResponseTopic {
@@ -101,8 +105,9 @@ impl GroupMachine {
                         .push(partition_response(index, ErrorCode::UnknownTopicOrPartition));
                     continue;
                 };
+
                 starts.entry(topic.id).or_default().insert(index, partition.start_offset);
-                let state = wanted.entry(topic.id).or_default();
+                let state = to_initialize.entry(topic.id).or_default();
                 state.name = requested.topic_name.clone();
                 state.partitions.insert(index);
                 answered.partitions.push(partition_response(index, ErrorCode::None));
@@ -110,7 +115,7 @@ impl GroupMachine {
             response.responses.push(answered);
         }
 
-        if wanted.is_empty() {
+        if to_initialize.is_empty() {
             // A group that was just created has no records yet, so it can be dropped without
             // tombstones.
             if is_new {
@@ -120,10 +125,10 @@ impl GroupMachine {
         }
 
         // Each request for a partition needs a higher epoch than the one before.
-        if group.was_asked_about(&wanted) {
+        if group.was_asked_about(&to_initialize) {
             group.raise_epoch(group.epochs.group.saturating_add(1), step);
         }
-        let initialize = Some(group.request_initialization(wanted, starts, step));
+        let initialize = Some(group.request_initialization(to_initialize, starts, step));
         ShareReply::AlterOffsets { response, initialize }
     }
 
@@ -136,6 +141,7 @@ impl GroupMachine {
     ) -> ShareReply {
         let image = self.image.clone();
         let mut response = DeleteShareGroupOffsetsResponse::default();
+        // The group must have no members, and no unanswered request to the share coordinator.
         let group = match self.idle_share_group(&request.group_id, step) {
             Ok(group) => group,
             Err(error) => {

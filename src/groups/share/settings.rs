@@ -52,25 +52,27 @@ pub struct ShareSettings {
 impl ShareSettings {
     /// The settings in a node's configuration, for groups without their own.
     pub fn of(config: &Config) -> Self {
+        let common = CommonSettings {
+            session_timeout_ms: bounded(
+                config.group_share_session_timeout_ms(),
+                config.group_share_min_session_timeout_ms(),
+                config.group_share_max_session_timeout_ms(),
+            ),
+            heartbeat_interval_ms: bounded(
+                config.group_share_heartbeat_interval_ms(),
+                config.group_share_min_heartbeat_interval_ms(),
+                config.group_share_max_heartbeat_interval_ms(),
+            ),
+            assignment_interval_ms: bounded(
+                config.group_share_assignment_interval_ms(),
+                config.group_share_min_assignment_interval_ms(),
+                config.group_share_max_assignment_interval_ms(),
+            ),
+            size_max: usize::try_from(config.group_share_max_size()).unwrap_or(1),
+        };
+
         Self {
-            common: CommonSettings {
-                session_timeout_ms: bounded(
-                    config.group_share_session_timeout_ms(),
-                    config.group_share_min_session_timeout_ms(),
-                    config.group_share_max_session_timeout_ms(),
-                ),
-                heartbeat_interval_ms: bounded(
-                    config.group_share_heartbeat_interval_ms(),
-                    config.group_share_min_heartbeat_interval_ms(),
-                    config.group_share_max_heartbeat_interval_ms(),
-                ),
-                assignment_interval_ms: bounded(
-                    config.group_share_assignment_interval_ms(),
-                    config.group_share_min_assignment_interval_ms(),
-                    config.group_share_max_assignment_interval_ms(),
-                ),
-                size_max: usize::try_from(config.group_share_max_size()).unwrap_or(1),
-            },
+            common,
             initialize_retry_interval_ms: config.group_share_initialize_retry_interval_ms(),
             record_lock_duration_ms: bounded(
                 config.group_share_record_lock_duration_ms(),
@@ -87,6 +89,7 @@ impl ShareSettings {
                 config.group_share_min_partition_max_record_locks(),
                 config.group_share_max_partition_max_record_locks(),
             ),
+            // The remaining settings exist only for single groups.
             ..Self::default()
         }
     }

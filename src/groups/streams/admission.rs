@@ -28,13 +28,14 @@ pub(super) struct Checked {
 
 impl StreamsGroup {
     /// Checks a heartbeat's sender, topology and tasks against the group, without changing
-    /// anything.
+    /// anything. Returns what was computed on the way, so that the caller need not compute it again.
     pub(super) fn check(
         &self,
         request: &StreamsGroupHeartbeatRequest,
         inputs: Inputs<'_>,
     ) -> Result<Checked, ApiError> {
         let sender = sender(request);
+        // Only a joining member needs room.
         if sender.epoch == 0 {
             self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
         }

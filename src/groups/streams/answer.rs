@@ -29,7 +29,11 @@ pub(super) struct Outcome<'a> {
     pub(super) delay: Option<&'static str>,
 }
 
-/// Builds the response to a heartbeat, and raises the endpoint epoch if endpoints have changed.
+/// Builds the response to a heartbeat, with the internal topics that must still be created.
+///
+/// An *endpoint* is the address at which a member serves interactive queries. If this member's
+/// endpoint or the partitions behind it have changed, the group's endpoint epoch is raised, so that
+/// every member gets the new list of endpoints in its next response.
 pub(super) fn answer(
     group: &mut StreamsGroup,
     heartbeat: &StreamsHeartbeat,
@@ -39,10 +43,10 @@ pub(super) fn answer(
 ) -> Result<StreamsAnswer, ApiError> {
     let request = &heartbeat.request;
     let member = group.member(&request.member_id)?;
-    let has_moved = member.current.assigned != outcome.before.current.assigned;
+    let has_tasks_changed = member.current.assigned != outcome.before.current.assigned;
     let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
     let serves_other_partitions =
-        (has_moved || outcome.is_replaced) && member.profile.endpoint.is_some();
+        (has_tasks_changed || outcome.is_replaced) && member.profile.endpoint.is_some();
     if has_new_endpoint || serves_other_partitions {
         group.volatile.endpoint_epoch = group.volatile.endpoint_epoch.wrapping_add(1);
     }
@@ -66,7 +70,7 @@ pub(super) fn answer(
     // differ from those of its epoch, which means that a response was lost.
     let assigned = &member.current.assigned;
     let is_behind = owned(request).is_some_and(|reported| !assigned.equals(&reported));
-    if request.member_epoch == 0 || has_moved || is_behind {
+    if request.member_epoch == 0 || has_tasks_changed || is_behind {
         response.active_tasks = Some(task_ids(assigned.active.keys()));
         response.standby_tasks = Some(task_ids(&assigned.standby));
         response.warmup_tasks = Some(task_ids(&assigned.warmup));
@@ -118,10 +122,6 @@ fn statuses(
     inputs: Inputs<'_>,
 ) -> Vec<SentStatus> {
     let mut statuses = Vec::new();
-    let mut add = |status: Status, status_detail: String| {
-        let status_code = status.code();
-        statuses.push(SentStatus { status_code, status_detail, ..SentStatus::default() });
-    };
 
     let epoch = member.profile.topology_epoch;
     if let Some(topology) =
@@ -131,24 +131,25 @@ fn statuses(
             "This member runs the topology of epoch {epoch}, and the group is at {}.",
             topology.epoch
         );
-        add(Status::StaleTopology, text);
+        statuses.push(sent_status(Status::StaleTopology, text));
     }
 
     if let Some(why) = outcome.delay {
-        add(Status::AssignmentDelayed, why.into());
+        statuses.push(sent_status(Status::AssignmentDelayed, why.into()));
     }
     let problem = group.configured().and_then(|configured| configured.problem.clone());
     if let Some(Problem { status, text }) = problem {
-        add(status, text);
+        statuses.push(sent_status(status, text));
     }
 
     if let Some(requester) = &group.volatile.shutdown {
         let text = format!(
             "Member {requester} has failed, and asks all instances of the application to shut down."
         );
-        add(Status::ShutdownApplication, text);
+        statuses.push(sent_status(Status::ShutdownApplication, text));
     }
 
+    // The status for missing tags is sent only from version 1 on.
     if version < 1 {
         return statuses;
     }
@@ -164,9 +165,13 @@ fn statuses(
             "Standby tasks are placed by the tags [{}], which this client lacks. Set client.tag.NAME for each.",
             missing.join(", ")
         );
-        add(Status::MissingClientTags, text);
+        statuses.push(sent_status(Status::MissingClientTags, text));
     }
     statuses
+}
+
+fn sent_status(status: Status, status_detail: String) -> SentStatus {
+    SentStatus { status_code: status.code(), status_detail, ..SentStatus::default() }
 }
 
 /// The partitions for which each instance of the application serves interactive queries.

@@ -118,6 +118,10 @@ fn tasks_of(id: &Arc<str>, subtopology: &Configured) -> impl Iterator<Item = Tas
     (0..subtopology.tasks).map(move |partition| TaskId::new(id, partition))
 }
 
+fn task_count(subtopology: &Configured) -> usize {
+    usize::try_from(subtopology.tasks).unwrap_or(0)
+}
+
 fn by_partition(task: &TaskId) -> (i32, Arc<str>) {
     (task.partition, task.subtopology.clone())
 }
@@ -126,10 +130,9 @@ impl Assignment {
     /// An assignment without tasks, with the quotas, and with the tasks' previous locations.
     fn new(spec: &Spec<'_>) -> Self {
         let members = spec.members.len();
-        let count = |subtopology: &Configured| usize::try_from(subtopology.tasks).unwrap_or(0);
-        let active: usize = spec.subtopologies.values().map(count).sum();
+        let active: usize = spec.subtopologies.values().map(task_count).sum();
         let stateful = spec.subtopologies.values().filter(|subtopology| subtopology.is_stateful);
-        let total = active + stateful.map(count).sum::<usize>() * spec.standbys;
+        let total = active + stateful.map(task_count).sum::<usize>() * spec.standbys;
 
         // Number the processes in the order in which their members appear.
         let mut ids: BTreeMap<&str, usize> = BTreeMap::new();
@@ -137,10 +140,12 @@ impl Assignment {
             let next = ids.len();
             ids.entry(member.process_id).or_insert(next);
         }
-        let mut processes: Vec<Process> = ids.iter().map(|_| Process::default()).collect();
+        let mut processes: Vec<Process> =
+            std::iter::repeat_with(Process::default).take(ids.len()).collect();
         let process_of: Vec<usize> =
             spec.members.iter().map(|member| ids[member.process_id]).collect();
         for (member, process) in process_of.iter().enumerate() {
+            // Each member begins with 0 tasks.
             processes[*process].members.insert((0, member));
         }
 
@@ -259,26 +264,37 @@ impl Assignment {
         true
     }
 
+    /// A member that has the state of `task` and may take a standby for it: the member that ran the task
+    /// before, or else the least loaded one with a replica. It must be below its quota, and its process
+    /// must not have the task yet.
+    fn standby_candidate(&self, task: &TaskId) -> Option<usize> {
+        if let Some(&previous) = self.active_before.get(task)
+            && !self.process_has(previous, task)
+            && self.counts[previous] < self.total_quota.each
+        {
+            return Some(previous);
+        }
+
+        let is_standby = true;
+        self.copy_with_least_load(task, is_standby)
+            .filter(|&member| self.counts[member] < self.total_quota.each)
+    }
+
     /// Places `standbys` standby tasks for each of `tasks`: first on members that have the task's
     /// state and are below their quota, then on the least loaded processes.
     fn assign_standby(&mut self, mut tasks: Vec<TaskId>, standbys: usize) {
+        let is_active = false;
         tasks.sort_by_cached_key(|task| Reverse(by_partition(task)));
+
+        // The tasks that still need standbys, each with their number.
         let mut unplaced = Vec::new();
         for task in tasks {
             for placed in 0..standbys {
-                let has_room = |member: &usize| self.counts[*member] < self.total_quota.each;
-                let previous = self
-                    .active_before
-                    .get(&task)
-                    .copied()
-                    .filter(|member| !self.process_has(*member, &task))
-                    .filter(has_room);
-                let copy = || self.copy_with_least_load(&task, true).filter(has_room);
-                let Some(member) = previous.or_else(copy) else {
+                let Some(member) = self.standby_candidate(&task) else {
                     unplaced.push((task.clone(), standbys - placed));
                     break;
                 };
-                self.add(member, task.clone(), false);
+                self.add(member, task.clone(), is_active);
             }
         }
 
@@ -287,7 +303,7 @@ impl Assignment {
         for (task, standbys) in unplaced {
             // With too few processes, the task gets fewer standbys than configured.
             for _ in 0..standbys {
-                if !self.add_to_least_load(&mut by_load, task.clone(), false) {
+                if !self.add_to_least_load(&mut by_load, task.clone(), is_active) {
                     break;
                 }
             }

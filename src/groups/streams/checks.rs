@@ -28,7 +28,8 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiErr
         return Err(invalid("Source topics must be named: a pattern is not supported."));
     }
 
-    sender(request).check(true, request.rack_id.as_deref())?;
+    let needs_member_id = true;
+    sender(request).check(needs_member_id, request.rack_id.as_deref())?;
     match request.member_epoch {
         0 => check_join(request)?,
         LEFT_TEMPORARILY if request.instance_id.is_none() => {
@@ -96,17 +97,15 @@ pub(super) fn claims_only(
 
 /// The tasks that the member reports; none without a report.
 pub(super) fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
-    let read = |tasks: &Option<Vec<TaskIds>>| {
-        let tasks = tasks.as_ref()?.iter();
-        Some(
-            tasks.flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions)).collect(),
-        )
-    };
     Some(Tasks {
-        active: read(&request.active_tasks)?,
-        standby: read(&request.standby_tasks)?,
-        warmup: read(&request.warmup_tasks)?,
+        active: read_tasks(request.active_tasks.as_ref()?).collect(),
+        standby: read_tasks(request.standby_tasks.as_ref()?).collect(),
+        warmup: read_tasks(request.warmup_tasks.as_ref()?).collect(),
     })
+}
+
+fn read_tasks(tasks: &[TaskIds]) -> impl Iterator<Item = TaskId> {
+    tasks.iter().flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions))
 }
 
 /// Checks that the reported tasks exist.

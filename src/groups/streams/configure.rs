@@ -160,7 +160,8 @@ fn check_source_topics(topology: &Topology, image: &Image) -> Result<(), Problem
     Err(Problem { status: Status::MissingSourceTopics, text })
 }
 
-/// The internal topics that do not exist yet. Existing ones must have the right number of partitions.
+/// Lists the repartition and changelog topics that must be created. Fails if one exists with the
+/// wrong number of partitions. `internal` has the numbers that were derived from the topology.
 fn missing_topics(
     topology: &Topology,
     image: &Image,
@@ -172,6 +173,7 @@ fn missing_topics(
 
     let mut missing = BTreeMap::new();
     for topic in topics {
+        // With 0 partitions, the topology leaves the number to the coordinator.
         let wanted = match topic.partitions {
             0 => internal.get(&topic.name).copied().unwrap_or(0),
             fixed => fixed,

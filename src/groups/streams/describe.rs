@@ -120,6 +120,25 @@ fn describe_member(group: &StreamsGroup, member: &Member) -> DescribedMember {
         ..KeyValue::default()
     });
 
+    let endpoint = profile.endpoint.as_ref().map(|(host, port)| Endpoint {
+        host: host.clone(),
+        port: *port,
+        ..Endpoint::default()
+    });
+
+    let assignment = Assignment {
+        active_tasks: task_ids(assigned.active.keys()),
+        standby_tasks: task_ids(&assigned.standby),
+        warmup_tasks: task_ids(&assigned.warmup),
+        ..Assignment::default()
+    };
+    let target_assignment = Assignment {
+        active_tasks: task_ids(&target.active),
+        standby_tasks: task_ids(&target.standby),
+        warmup_tasks: task_ids(&target.warmup),
+        ..Assignment::default()
+    };
+
     DescribedMember {
         member_id: member.id.as_ref().into(),
         member_epoch: member.current.epoch,
@@ -129,26 +148,12 @@ fn describe_member(group: &StreamsGroup, member: &Member) -> DescribedMember {
         client_host: profile.client_host.clone(),
         topology_epoch: profile.topology_epoch,
         process_id: profile.process_id.as_ref().into(),
-        user_endpoint: profile.endpoint.as_ref().map(|(host, port)| Endpoint {
-            host: host.clone(),
-            port: *port,
-            ..Endpoint::default()
-        }),
+        user_endpoint: endpoint,
         client_tags: tags.collect(),
         task_offsets: offsets(&reported.offsets),
         task_end_offsets: offsets(&reported.end_offsets),
-        assignment: Assignment {
-            active_tasks: task_ids(assigned.active.keys()),
-            standby_tasks: task_ids(&assigned.standby),
-            warmup_tasks: task_ids(&assigned.warmup),
-            ..Assignment::default()
-        },
-        target_assignment: Assignment {
-            active_tasks: task_ids(&target.active),
-            standby_tasks: task_ids(&target.standby),
-            warmup_tasks: task_ids(&target.warmup),
-            ..Assignment::default()
-        },
+        assignment,
+        target_assignment,
         ..DescribedMember::default()
     }
 }

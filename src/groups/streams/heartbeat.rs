@@ -131,10 +131,12 @@ impl GroupMachine {
         inputs: Inputs<'_>,
         step: &mut Step,
     ) -> Result<StreamsAnswer, ApiError> {
+        // A member that has moved here from a mirrored cluster is told to join again.
         self.check_member_from_other_cluster(
             &heartbeat.request.group_id,
             heartbeat.request.member_epoch,
         )?;
+
         let group_id = heartbeat.request.group_id.as_str();
         let is_joining = heartbeat.request.member_epoch == 0;
         match self.groups.get_mut(group_id) {
@@ -145,8 +147,9 @@ impl GroupMachine {
             Some(_) => return Err(other_kind(GroupKind::Streams, group_id)),
         }
 
+        // Create the group, in place of an empty classic group with the same id if there is one. If the
+        // heartbeat fails, its records are taken back, and nothing has changed.
         let records_before = step.out.records.len();
-        // An empty classic group with the same id is replaced.
         self.write_tombstones(group_id, step);
         let id: Arc<str> = group_id.into();
         let mut group = StreamsGroup::new(id.clone());
@@ -189,7 +192,9 @@ impl GroupMachine {
 }
 
 impl StreamsGroup {
-    /// Takes a member through the steps of a heartbeat ([`crate::modern`]), and builds the answer.
+    /// Handles the heartbeat of a member that joins or stays: stores what it reports, computes a new
+    /// target assignment if one is due, moves the member one step towards its target, and builds the
+    /// answer.
     fn heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -201,11 +206,12 @@ impl StreamsGroup {
 
         // From here on the only possible error is a member with an unknown state.
         let member_id: Arc<str> = request.member_id.as_str().into();
-        // All members have left, so a requested shutdown is over, and the application starts again.
+        // If all members have left, a requested shutdown is over, and the application starts again.
         if self.members.values().all(|member| member.current.epoch == LEFT_TEMPORARILY) {
             self.volatile.shutdown = None;
         }
         if let Some(old) = &checked.replaced {
+            // A static member has returned under a new id. A streams group has no further records to move.
             self.replace(old, &member_id, step, |_, _| {});
         }
 
@@ -262,8 +268,8 @@ impl StreamsGroup {
         self.store_profile(&before.id, profile, step) && affects_assignment
     }
 
-    /// Stores the resolved topology. Raises the group's epoch if `must_raise` is set, or if its
-    /// topics or its settings have changed.
+    /// Stores `configured`, the topology as it fits the present topics. Raises the group's epoch if
+    /// `must_raise` is set, or if the group's topics, its settings or its validated topology have changed.
     fn raise_epoch_if(
         &mut self,
         must_raise: bool,
@@ -272,12 +278,13 @@ impl StreamsGroup {
         inputs: Inputs<'_>,
         step: &mut Step,
     ) {
-        let epoch = match &self.specific.topology {
+        // The topology counts as validated only if all its topics exist, with the right sizes.
+        let validated_topology_epoch = match &self.specific.topology {
             Some(topology) if configured.problem.is_none() => topology.epoch,
             _ => -1,
         };
         let configs = inputs.settings.configs();
-        let basis = Basis { validated_topology_epoch: epoch, configs };
+        let basis = Basis { validated_topology_epoch, configs };
         self.volatile.configured = Some(configured);
         self.has_checked_topics = true;
 
@@ -307,9 +314,12 @@ impl StreamsGroup {
         // During the initial rebalance delay no member gets tasks.
         let nothing = Tasks::default();
         let target = if self.volatile.is_delayed { None } else { self.target(member_id) };
+
+        // The members of one process share their state directory, so the reconciler must know which
+        // tasks they have, and whether a task's owner is one of them.
         let process_id = &member.profile.process_id;
         let is_in_same_process = |other: &&Member| other.profile.process_id == *process_id;
-        let process: Vec<&Current> =
+        let process_members: Vec<&Current> =
             self.members.values().filter(is_in_same_process).map(|other| &other.current).collect();
         let owner = |task: &TaskId| self.owner(task).as_ref().map(is_in_same_process);
         let next = Reconciler {
@@ -318,7 +328,7 @@ impl StreamsGroup {
             target: target.unwrap_or(&nothing),
             owned,
             owner: &owner,
-            process: &process,
+            process: &process_members,
         }
         .step()?;
         self.store_current(member_id, next, step);

@@ -32,13 +32,14 @@ pub(super) fn decide(topology: &Topology, image: &Image) -> Result<Counts, Failu
 
     let mut changelogs = Counts::new();
     for (id, subtopology) in &topology.subtopologies {
-        let tasks =
+        let most =
             input_topics(subtopology).filter_map(|topic| count(image, &decided, topic)).max();
-        let tasks = tasks
+        let tasks = most
             .filter(|tasks| *tasks > 0)
             .ok_or_else(|| invalid(format!("No source topics found for subtopology {id}")))?;
-        let topics = subtopology.state_changelog_topics.iter();
-        changelogs.extend(topics.map(|topic| (topic.name.clone(), tasks)));
+        for topic in &subtopology.state_changelog_topics {
+            changelogs.insert(topic.name.clone(), tasks);
+        }
     }
     decided.append(&mut changelogs);
     Ok(decided)
@@ -48,8 +49,11 @@ fn repartition_sources(topology: &Topology) -> impl Iterator<Item = &TopicInfo> 
     topology.subtopologies.values().flat_map(|subtopology| &subtopology.repartition_source_topics)
 }
 
-/// Propagates partition counts from source topics to repartition topics, in repeated passes, since a subtopology may
-/// read another's output. A subtopology is done once the count of one of its inputs is known.
+/// Decides the number of partitions of each repartition topic. Unless the topology gives a number, a
+/// topic gets that of the largest known input of the subtopology that writes to it.
+///
+/// A subtopology may read the output of another, so the numbers spread in repeated passes. Fails if
+/// one cannot be derived.
 fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Failure> {
     let fixed = repartition_sources(topology).filter(|topic| topic.partitions != 0);
     let mut counts: Counts =
@@ -69,6 +73,7 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
     let mut round: BTreeSet<usize> = (0..subtopologies.len()).collect();
     let mut next = BTreeSet::new();
     let mut is_done = vec![false; subtopologies.len()];
+
     while !round.is_empty() {
         while let Some(index) = round.pop_first() {
             let subtopology = subtopologies[index];
@@ -77,6 +82,7 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
             }
             let Some(most) = most_partitions(subtopology, image, &counts) else { continue };
             is_done[index] = true;
+
             for sink in &subtopology.repartition_sink_topics {
                 if counts.contains_key(sink) {
                     continue;
@@ -136,6 +142,7 @@ fn enforce_copartitioning(
     image: &Image,
     decided: &mut Counts,
 ) -> Result<(), Failure> {
+    // The repartition topics without and with an explicit partition count.
     let mut flexible = BTreeSet::new();
     let mut fixed = BTreeSet::new();
     for topic in repartition_sources(topology) {
@@ -160,7 +167,7 @@ fn enforce_copartitioning(
 
             // User topics decide the count, else explicit counts, else the largest repartition
             // topic.
-            let wanted = match (user_topics.values().next(), fixed_counts.first()) {
+            let required = match (user_topics.values().next(), fixed_counts.first()) {
                 (Some(first), _) if user_topics.values().all(|count| count == first) => *first,
                 (Some(_), _) => return Err(differing_counts(&user_topics).into()),
                 (None, Some(first)) if fixed_counts.len() == 1 => *first,
@@ -169,14 +176,14 @@ fn enforce_copartitioning(
             };
 
             for (topic, partitions) in repartition {
-                if fixed.contains(topic) && partitions != wanted {
+                if fixed.contains(topic) && partitions != required {
                     return Err(Problem::partitioned(format!(
                         "Number of partitions [{partitions}] of repartition topic [{topic}] doesn't match number of \
-                         partitions [{wanted}] of the source topic."
-                    ))
-                    .into());
+                         partitions [{required}] of the source topic."
+))
+.into());
                 }
-                decided.insert(topic.into(), wanted);
+                decided.insert(topic.into(), required);
             }
         }
     }

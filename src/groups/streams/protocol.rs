@@ -167,11 +167,8 @@ impl Protocol for Streams {
                 .is_some_and(|topology| topology.reader_of(topic).is_some())
     }
 
-    fn reads_since(
-        &self,
-        assigned: &AssignedTasks,
-        (topic, _, partition): Read<'_>,
-    ) -> Option<i32> {
+    fn reads_since(&self, assigned: &AssignedTasks, read: Read<'_>) -> Option<i32> {
+        let (topic, _, partition) = read;
         let task = TaskId::new(self.topology.as_ref()?.reader_of(topic)?, partition);
         assigned.active.get(&task).copied()
     }
@@ -192,7 +189,8 @@ impl Protocol for Streams {
         out.extend([records::metadata(group_id, None), records::topology(group_id, None)]);
     }
 
-    /// Applies a record of a streams group. Returns false if it is the group's tombstone.
+    /// Applies a record of a streams group, written at the time `written`, while the log is loaded.
+    /// Returns false if it is the group's tombstone.
     fn replay(
         group: &mut StreamsGroup,
         key: GroupKey,
@@ -201,15 +199,17 @@ impl Protocol for Streams {
     ) -> bool {
         match (key, value) {
             (_, Some(GroupValue::StreamsGroupMetadata(value))) => {
-                let configs = value.last_assignment_configs.iter().flatten();
                 group.epochs.group = value.epoch;
                 group.epochs.metadata_hash = value.metadata_hash;
-                group.specific.basis = Basis {
-                    validated_topology_epoch: value.validated_topology_epoch,
-                    configs: configs
-                        .map(|config| (config.key.clone(), config.value.clone()))
-                        .collect_map(),
-                };
+
+                let configs = value
+                    .last_assignment_configs
+                    .iter()
+                    .flatten()
+                    .map(|config| (config.key.clone(), config.value.clone()))
+                    .collect_map();
+                group.specific.basis =
+                    Basis { validated_topology_epoch: value.validated_topology_epoch, configs };
                 group.specific.stored = value;
                 group.changed_at = written;
             }
@@ -218,6 +218,7 @@ impl Protocol for Streams {
                 group.specific.topology = Some(Arc::new(Topology::read(value)));
             }
             (GroupKey::StreamsGroupTopology(_), None) => group.specific.topology = None,
+            // All other records are about members and their assignments.
             (key, value) => {
                 if let Some(change) = records::decode(key, value) {
                     group.apply(change);

@@ -71,8 +71,10 @@ impl Reconciler<'_> {
         self.plan_active(&mut next);
         self.plan_standby(&mut next);
         self.plan_warmup(&mut next);
+        // Tasks whose state is on this member already change their role without being revoked.
         self.change_roles(&mut next);
         let must_revoke = !next.revoking.is_empty() && self.may_have(&next.revoking);
+        // A standby task that is to become active is kept until then, so that its state stays warm.
         self.keep_copies_until_promoted(&mut next, must_revoke);
 
         let previous_epoch = self.current.epoch;

@@ -39,6 +39,7 @@ group_records! {
     topology(): StreamsGroupTopologyKey => StreamsGroupTopologyValue;
 }
 
+/// Converts what a member has reported about itself to the value of its metadata record.
 fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
     let tags = profile.client_tags.iter().map(|(key, value)| KeyValue {
         key: key.clone(),
@@ -50,6 +51,7 @@ fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
         port: *port,
         ..Default::default()
     });
+
     StreamsGroupMemberMetadataValue {
         instance_id: profile.instance_id.as_deref().map(Into::into),
         rack_id: profile.rack_id.clone(),
@@ -79,36 +81,35 @@ fn read_member(value: StreamsGroupMemberMetadataValue) -> Arc<Profile> {
 }
 
 fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
-    let write = |tasks: &TaskSet| -> Vec<TargetTaskIds> {
-        grouped(tasks)
-            .into_iter()
-            .map(|(subtopology_id, partitions)| TargetTaskIds {
-                subtopology_id,
-                partitions,
-                ..Default::default()
-            })
-            .collect()
-    };
     StreamsGroupTargetAssignmentMemberValue {
-        active_tasks: write(&target.active),
-        standby_tasks: write(&target.standby),
-        warmup_tasks: write(&target.warmup),
+        active_tasks: write_target_tasks(&target.active),
+        standby_tasks: write_target_tasks(&target.standby),
+        warmup_tasks: write_target_tasks(&target.warmup),
         ..Default::default()
     }
 }
 
+fn write_target_tasks(tasks: &TaskSet) -> Vec<TargetTaskIds> {
+    grouped(tasks)
+        .into_iter()
+        .map(|(subtopology_id, partitions)| TargetTaskIds {
+            subtopology_id,
+            partitions,
+            ..Default::default()
+        })
+        .collect()
+}
+
 fn read_target(value: StreamsGroupTargetAssignmentMemberValue) -> Tasks {
-    let read = |tasks: &[TargetTaskIds]| -> TaskSet {
-        tasks
-            .iter()
-            .flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions))
-            .collect()
-    };
     Tasks {
-        active: read(&value.active_tasks),
-        standby: read(&value.standby_tasks),
-        warmup: read(&value.warmup_tasks),
+        active: read_target_tasks(&value.active_tasks),
+        standby: read_target_tasks(&value.standby_tasks),
+        warmup: read_target_tasks(&value.warmup_tasks),
     }
+}
+
+fn read_target_tasks(tasks: &[TargetTaskIds]) -> TaskSet {
+    tasks.iter().flat_map(|ids| subtopology_tasks(&ids.subtopology_id, &ids.partitions)).collect()
 }
 
 fn write_current(current: &Current) -> StreamsGroupCurrentMemberAssignmentValue {

@@ -28,27 +28,30 @@ pub struct StreamsSettings {
 }
 
 impl StreamsSettings {
-    /// Reads the `group.streams.*` settings.
+    /// Reads the `group.streams.*` settings. `bounded` stores a value with the lowest and the highest
+    /// that a single group may set in its place.
     pub(crate) fn from_config(config: &Config) -> Self {
+        let common = CommonSettings {
+            session_timeout_ms: bounded(
+                config.group_streams_session_timeout_ms(),
+                config.group_streams_min_session_timeout_ms(),
+                config.group_streams_max_session_timeout_ms(),
+            ),
+            heartbeat_interval_ms: bounded(
+                config.group_streams_heartbeat_interval_ms(),
+                config.group_streams_min_heartbeat_interval_ms(),
+                config.group_streams_max_heartbeat_interval_ms(),
+            ),
+            assignment_interval_ms: bounded(
+                config.group_streams_assignment_interval_ms(),
+                config.group_streams_min_assignment_interval_ms(),
+                config.group_streams_max_assignment_interval_ms(),
+            ),
+            size_max: usize::try_from(config.group_streams_max_size()).unwrap_or(1),
+        };
+
         Self {
-            common: CommonSettings {
-                session_timeout_ms: bounded(
-                    config.group_streams_session_timeout_ms(),
-                    config.group_streams_min_session_timeout_ms(),
-                    config.group_streams_max_session_timeout_ms(),
-                ),
-                heartbeat_interval_ms: bounded(
-                    config.group_streams_heartbeat_interval_ms(),
-                    config.group_streams_min_heartbeat_interval_ms(),
-                    config.group_streams_max_heartbeat_interval_ms(),
-                ),
-                assignment_interval_ms: bounded(
-                    config.group_streams_assignment_interval_ms(),
-                    config.group_streams_min_assignment_interval_ms(),
-                    config.group_streams_max_assignment_interval_ms(),
-                ),
-                size_max: usize::try_from(config.group_streams_max_size()).unwrap_or(1),
-            },
+            common,
             initial_rebalance_delay_ms: bounded(
                 config.group_streams_initial_rebalance_delay_ms(),
                 0,

@@ -111,20 +111,25 @@ fn check_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
     if subtopology.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
         return Err(invalid("Number of partitions must be at least 1."));
     }
-    let fits = |indexes: &[i16], topics: usize| {
-        indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|index| index < topics))
-    };
-    let is_sound = |group: &CopartitionGroup| {
-        fits(&group.source_topics, subtopology.source_topics.len())
-            && fits(&group.repartition_source_topics, subtopology.repartition_source_topics.len())
-    };
-    if subtopology.copartition_groups.iter().all(is_sound) {
+    let are_groups_valid = subtopology.copartition_groups.iter().all(|group| {
+        are_all_below(&group.source_topics, subtopology.source_topics.len())
+            && are_all_below(
+                &group.repartition_source_topics,
+                subtopology.repartition_source_topics.len(),
+            )
+    });
+    if are_groups_valid {
         return Ok(());
     }
     let id = &subtopology.subtopology_id;
     Err(invalid(format!(
         "A copartition group of subtopology {id} refers to a topic that the subtopology does not have."
     )))
+}
+
+/// Whether all `indexes` are valid for a list of `count` topics.
+fn are_all_below(indexes: &[i16], count: usize) -> bool {
+    indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|index| index < count))
 }
 
 fn convert_subtopology(sent: &heartbeat::Subtopology) -> Subtopology {
