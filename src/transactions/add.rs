@@ -87,7 +87,9 @@ impl TransactionMachine {
         )
     }
 
-    /// Checks the producer, and writes the transaction with its new partitions.
+    /// Checks the producer, and adds to `out` the record of its transaction with the new partitions.
+    /// `CONCURRENT_TRANSACTIONS` makes the client retry: while its last transaction is ending, and while
+    /// a planned switch moves the clients to another cluster.
     fn try_add(
         &mut self,
         transactional_id: &str,

@@ -12,30 +12,32 @@ use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// Builds a WriteTxnMarkers request for each leader that has none in flight, for the ending
-/// transactions in `open`. Also returns the number of transactions that must wait, because one of
-/// their partitions has no leader.
+/// Builds a WriteTxnMarkers request for each leader that has none in flight, with the markers that
+/// the `ending` transactions still need there. Also returns the number of transactions that must
+/// wait, because one of their partitions has no leader.
 ///
-/// The partitions in the requests move from [`Markers::partitions`] to [`Markers::asked`]. Deleted
-/// partitions need no marker, and are dropped.
+/// The partitions in the requests move from [`Markers::partitions`], where they wait, to
+/// [`Markers::asked`]. Deleted partitions need no marker, and are dropped.
 pub(super) fn build_requests(
     image: &Image,
     coordinator_epoch: LeaderEpoch,
-    open: &mut [Markers],
+    ending: &mut [Markers],
 ) -> (BTreeMap<NodeId, WriteTxnMarkersRequest>, usize) {
     let busy_leaders: BTreeSet<NodeId> =
-        open.iter().flat_map(|transaction| transaction.asked.keys().copied()).collect();
+        ending.iter().flat_map(|transaction| transaction.asked.keys().copied()).collect();
     let mut requests: BTreeMap<NodeId, WriteTxnMarkersRequest> = BTreeMap::new();
     let mut without_leader = 0;
 
-    for transaction in open {
+    for transaction in ending {
         let mut lacks_leader = false;
         for (topic, partitions) in &mut transaction.partitions {
+            // A partition goes on waiting only if it has no leader, or its leader is busy.
             partitions.retain(|partition| {
                 let Some(state) = image.topics.partition(topic, *partition) else { return false };
-                let leader = state.leader();
-                lacks_leader |= leader.is_none();
-                let Some(leader) = leader else { return true };
+                let Some(leader) = state.leader() else {
+                    lacks_leader = true;
+                    return true;
+                };
                 if busy_leaders.contains(&leader) {
                     return true;
                 }
@@ -45,7 +47,9 @@ pub(super) fn build_requests(
             });
         }
         transaction.partitions.retain(|_, partitions| !partitions.is_empty());
-        without_leader += usize::from(lacks_leader);
+        if lacks_leader {
+            without_leader += 1;
+        }
 
         for (leader, partitions) in &transaction.asked {
             if !busy_leaders.contains(leader) {
@@ -83,8 +87,8 @@ fn marker(
 
 /// Makes the partitions of a leader's finished request pending again. [`apply_response`] then
 /// removes those whose markers were written.
-pub(super) fn make_pending_again(open: &mut [Markers], leader: NodeId) {
-    for transaction in open {
+pub(super) fn make_pending_again(ending: &mut [Markers], leader: NodeId) {
+    for transaction in ending {
         for (topic, partitions) in transaction.asked.remove(&leader).unwrap_or_default() {
             transaction.partitions.entry(topic).or_default().extend(partitions);
         }
@@ -109,12 +113,13 @@ const fn marker_outcome(code: ErrorCode) -> MarkerOutcome {
     }
 }
 
-/// Removes the partitions whose markers are written from the transactions in `open`, and returns
+/// Removes the partitions whose markers are written from the `ending` transactions, and returns
 /// their number. A partition that refuses its marker for good is removed too, and its transaction
 /// is marked as refused. After any other error the partition stays, to be tried again.
-pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersResponse) -> usize {
+pub(super) fn apply_response(ending: &mut [Markers], response: &WriteTxnMarkersResponse) -> usize {
     let mut written = 0;
-    let mut indexes: HashMap<i64, usize> = open
+    // The response names each transaction by its producer id.
+    let mut indexes: HashMap<i64, usize> = ending
         .iter()
         .enumerate()
         .map(|(index, transaction)| (transaction.producer_id, index))
@@ -122,7 +127,7 @@ pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersRes
 
     for result in &response.markers {
         let Some(index) = indexes.remove(&result.producer_id) else { continue };
-        let transaction = &mut open[index];
+        let transaction = &mut ending[index];
         for topic in &result.topics {
             let Some(partitions) = transaction.partitions.get_mut(topic.name.as_str()) else {
                 continue;
@@ -132,7 +137,9 @@ pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersRes
                     .unwrap_or(ErrorCode::UnknownServerError);
                 match marker_outcome(code) {
                     MarkerOutcome::Written => {
-                        written += usize::from(partitions.remove(&answered.partition_index));
+                        if partitions.remove(&answered.partition_index) {
+                            written += 1;
+                        }
                     }
                     MarkerOutcome::Again => {}
                     MarkerOutcome::Refused => {

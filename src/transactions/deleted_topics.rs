@@ -91,16 +91,20 @@ impl TransactionMachine {
         });
     }
 
-    /// Stores the outcome of each unfinished transaction that has lost a topic, and keeps open ones
-    /// from committing. `deleted` returns the ids of the deleted topics of a name that a
-    /// transaction has written to.
-    fn note_outcomes(&mut self, deleted: impl Fn(&str, &Transaction) -> Vec<TopicId>) {
+    /// Saves for `vltava undo` whether each unfinished transaction that has written to a deleted topic
+    /// commits or aborts. A transaction that is still open counts as aborted, and is marked so that it
+    /// cannot commit any more.
+    ///
+    /// `deleted_ids` takes the name of one of a transaction's topics, and returns the ids of the deleted
+    /// topics of that name to which the transaction may have written.
+    fn note_outcomes(&mut self, deleted_ids: impl Fn(&str, &Transaction) -> Vec<TopicId>) {
         let mut outcomes = Vec::new();
+        // The receiver of the outcomes identifies this shard by any of its transactional ids.
         let mut any_id = None;
         for id in self.ongoing.iter().chain(&self.preparing) {
             let Some(transaction) = self.transactions.get(id) else { continue };
             for topic_id in
-                transaction.partitions.keys().flat_map(|name| deleted(name, transaction))
+                transaction.partitions.keys().flat_map(|name| deleted_ids(name, transaction))
             {
                 let is_committed = transaction.status == Status::PrepareCommit;
                 outcomes.push(Outcome {
@@ -108,8 +112,12 @@ impl TransactionMachine {
                     producer_id: transaction.producer_id,
                     is_committed,
                 });
-                if transaction.status == Status::Ongoing && self.incomplete.insert(id.clone()) {
-                    tracing::warn!(transactional_id = &**id, %topic_id, "a transaction has lost a deleted topic, and cannot commit");
+
+                if transaction.status == Status::Ongoing {
+                    let is_newly_marked = self.incomplete.insert(id.clone());
+                    if is_newly_marked {
+                        tracing::warn!(transactional_id = &**id, %topic_id, "a transaction has lost a deleted topic, and cannot commit");
+                    }
                 }
                 any_id = Some(id);
             }

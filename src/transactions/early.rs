@@ -15,8 +15,9 @@ use vltava_protocol::types::Millis;
 const WAITING_MAX: usize = 64;
 
 impl TransactionMachine {
-    /// Holds an AddPartitions request that would be refused only because the markers of the last
-    /// transaction are missing. Returns any other request, to be decided at once.
+    /// Holds back an AddPartitions request that comes early: it would be refused only because the markers
+    /// of the producer's last transaction are not written yet. Returns `None` then, and otherwise gives
+    /// the request back, to be decided at once.
     pub(super) fn hold_early(
         &mut self,
         ticket: Ticket,
@@ -33,6 +34,7 @@ impl TransactionMachine {
             return Some(request);
         };
 
+        // A request waits only for a short time after the last transaction's end was decided.
         let wait = last.updated_ms..last.updated_ms.saturating_add(self.settings.early_wait_ms);
         let is_full = self.early.get(id).is_some_and(|waiting| waiting.len() >= WAITING_MAX);
         if !last.status.is_preparing() || !wait.contains(&now) || is_full {
@@ -44,28 +46,32 @@ impl TransactionMachine {
         None
     }
 
-    /// Decides the requests that waited for the `ended` transactions, which the records in `out`
-    /// complete.
+    /// Decides the AddPartitions requests that were held back until the `ended` transactions had their
+    /// markers. `out` already has the records that complete these transactions.
     pub(super) fn decide_early(
         &mut self,
         ended: &[Written],
         now: Millis,
         out: &mut Decision<Self>,
     ) {
+        // How many of the records in `out` have been applied here.
         let mut applied = 0;
         for Written { transactional_id, .. } in ended {
             let Some(waiting) = self.early.remove(transactional_id) else { continue };
+            // Cancel the timer that would refuse the waiting requests.
             out.timers.push((Timer::Early(transactional_id.clone()), None));
             for (ticket, request) in waiting {
                 // The request must see the records that are already in this decision. Each has the
                 // whole state of its id, so it does no harm that the shard applies them again
                 // later.
                 for record in &out.records[applied..] {
+                    // The offset, which is not known yet, is used only in log lines.
                     self.apply(0, now, record);
                 }
                 applied = out.records.len();
 
                 if self.is_full(out) {
+                    // The batch has no room left, so the client must retry.
                     out.replies
                         .push((ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions)))
                 } else {

@@ -3,6 +3,9 @@
 //! Transaction version 2 raises the epoch at each end, so a late request cannot affect the next transaction (KIP-890).
 //! A request with the previous epoch is a retry of the last end; a request with the current epoch is about the next
 //! transaction.
+//!
+//! A *switch* is a planned move of all clients to another cluster, which takes over the transactional
+//! ids. During it, open transactions may end, and nothing else may change an id.
 
 use tracing::{info, warn};
 
@@ -75,7 +78,11 @@ impl TransactionMachine {
         } else {
             decide_without_epoch_bump(current, end)
         };
+
+        // Before transaction version 2, the reply has no producer id or epoch.
         let no_producer = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH);
+        // Such a producer may abort a transaction that could never begin here, because its topic did
+        // not exist. That abort succeeds without any effect.
         let aborts_attempt =
             !bumps_epoch && !end.committed && self.is_attempt(transactional_id, current);
         let (status, has_begun) = match verdict {
@@ -97,8 +104,9 @@ impl TransactionMachine {
             Verdict::Prepare(Status::PrepareCommit)
                 if self.incomplete.contains(transactional_id) =>
             {
-                // The transaction has lost a deleted topic. Both errors make a client abort and go
-                // on, but clients from before KIP-890 treat TRANSACTION_ABORTABLE as fatal.
+                // One of the transaction's topics was deleted, so it must not commit. Both errors make a
+                // client abort and go on, but clients from before KIP-890 treat TRANSACTION_ABORTABLE as
+                // fatal.
                 return refused(if bumps_epoch {
                     ErrorCode::TransactionAbortable
                 } else {
@@ -109,6 +117,7 @@ impl TransactionMachine {
                 self.attempted.remove(transactional_id);
                 (status, true)
             }
+            // An abort without an open transaction only raises the epoch, which a switch forbids.
             Verdict::PrepareEmpty if self.is_held_for_switch => {
                 return refused(ErrorCode::ConcurrentTransactions);
             }
@@ -154,11 +163,12 @@ impl TransactionMachine {
         self.prepare(transactional_id, next, fresh_id, now, out)
     }
 
-    /// Writes `next`, which has the decision to commit or abort, and hands it to the marker sender.
-    /// A transaction without partitions needs no markers, and is complete at once.
+    /// Writes `next`, the state with the decision to commit or abort, and hands the transaction to the
+    /// marker sender. One without partitions needs no markers, and is completed at once. Returns the
+    /// producer id and epoch for the producer's next transaction.
     ///
-    /// From transaction version 2 on this raises the epoch. If the epochs are exhausted and there
-    /// is no `fresh_id`, nothing is written.
+    /// From transaction version 2 on this raises the epoch. If the epochs are exhausted, the producer
+    /// goes on under `fresh_id`. Without one, nothing is written, and the caller must get one first.
     fn prepare(
         &mut self,
         transactional_id: &str,
@@ -206,11 +216,13 @@ impl TransactionMachine {
                 next_check = now;
                 break;
             }
+            // A new producer id is fetched only if it turns out to be needed.
             match self.abort_as_server(&id, None, now, &mut out) {
                 Ok(Prepared::Producer(_)) => {
                     info!(transactional_id = &*id, "transaction timed out and is aborted");
                 }
                 Ok(Prepared::NeedsProducerId) => {
+                    // The marker sender brings an id, and `abort_with_fresh_id` then aborts the transaction.
                     self.needing_producer_id.insert(id);
                 }
                 Err(code) => {
@@ -326,6 +338,8 @@ fn decide_with_epoch_bump(current: &Transaction, end: &End) -> Verdict {
         && producer_epoch.checked_add(1) == Some(current.producer_epoch);
     let has_current_epoch = producer_epoch == current.producer_epoch;
     let is_complete = matches!(current.status, Status::CompleteCommit | Status::CompleteAbort);
+    // `is_planted` switches on a deliberate bug, which the simulator must find: a retry ends the
+    // producer's next transaction.
     let is_valid = has_current_epoch
         || (is_complete && (after_bump || after_rotation))
         || (after_bump && faults::is_planted("end-applied-twice"));
@@ -347,6 +361,7 @@ fn decide_with_epoch_bump(current: &Transaction, end: &End) -> Verdict {
         // The transaction timed out and was aborted. Return PRODUCER_FENCED, not INVALID_TXN_STATE, because that lets
         // Kafka Streams start again.
         (Status::CompleteAbort, true) if is_retry => Verdict::Refused(ErrorCode::ProducerFenced),
+        // An abort of a transaction that has no partitions yet.
         (Status::CompleteCommit | Status::CompleteAbort, false) if !is_retry => {
             Verdict::PrepareEmpty
         }

@@ -1,14 +1,17 @@
 //! InitProducerId: gives a transactional id to a producer (KIP-98, KIP-360, KIP-588).
 //!
 //! ```text
-//! unknown id                         a fresh producer id, epoch 0
-//! Empty, Complete…                   the same producer id, the next epoch: the previous producer
-//! is fenced the same, and a producer recovers  the same (KIP-360); a repeated request gets the
-//! same response Ongoing                            aborted first, and CONCURRENT_TRANSACTIONS: the
-//! client retries Prepare…                           CONCURRENT_TRANSACTIONS an id from before the
-//! first link   a fresh producer id, epoch 0 epochs exhausted                   a fresh producer
-//! id, epoch 0
+//! unknown id                       a fresh producer id, epoch 0
+//! Empty, Complete…                 the same producer id, the next epoch: fences the last producer
+//! the same, a producer recovers    the same (KIP-360); a repeated request gets the same response
+//! Ongoing                          aborted first, and CONCURRENT_TRANSACTIONS: the client retries
+//! Prepare…                         CONCURRENT_TRANSACTIONS
+//! an id from before the first link a fresh producer id, epoch 0
+//! epochs exhausted                 a fresh producer id, epoch 0
 //! ```
+//!
+//! A *link* connects two clusters, one of which mirrors the other. From its first link on, a cluster
+//! gives out producer ids from a random range, so that producers can move between the two.
 
 use tracing::info;
 
@@ -56,6 +59,7 @@ impl TransactionMachine {
         if !records::is_writable(transactional_id) {
             return TransactionReply::Init(Err(ErrorCode::UnknownServerError));
         }
+        // No epoch may change while a planned switch moves the ids to another cluster.
         if self.must_wait_for_switch(transactional_id) {
             return TransactionReply::Init(Err(ErrorCode::ConcurrentTransactions));
         }
@@ -65,12 +69,14 @@ impl TransactionMachine {
             (None, Some(fresh_id)) => Transaction::new(fresh_id, timeout_ms, now),
             (None, None) => return TransactionReply::NeedsProducerId,
         };
+
         let mut next = current.next(Status::Empty, now);
         next.timeout_ms = timeout_ms;
         next.partitions = Partitions::new();
         next.started_ms = -1;
 
-        // The cluster at the other end of a link may have given out the same id.
+        // The other cluster of a link may have given out the same producer id. So a new producer gets a
+        // fresh one in place of an id from before the link. A recovering producer keeps its id.
         let is_from_before_link = current.producer_id < LINKED_PRODUCER_IDS
             && self.image.next_producer_id >= LINKED_PRODUCER_IDS;
         match next_producer(&current, expected) {
@@ -90,15 +96,10 @@ impl TransactionMachine {
             }
         }
 
-        let producer = (next.producer_id, next.producer_epoch);
+        let Transaction { producer_id, producer_epoch, .. } = next;
         let written = self.write(transactional_id, &next, out);
-        info!(
-            transactional_id,
-            producer_id = producer.0,
-            producer_epoch = producer.1,
-            "transactional id initialized"
-        );
-        TransactionReply::Init(written.map(|()| producer))
+        info!(transactional_id, producer_id, producer_epoch, "transactional id initialized");
+        TransactionReply::Init(written.map(|()| (producer_id, producer_epoch)))
     }
 
     /// Aborts the open transaction of the previous producer. The new one has to retry.
@@ -128,6 +129,8 @@ fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
         return Next::Refused(ErrorCode::ConcurrentTransactions);
     }
 
+    // A recovering producer must have the current producer id, unless the transactional id is new
+    // here. It may also have the previous one, if that was replaced because its epochs ran out.
     let has_valid_id = expected.is_none_or(|(producer_id, epoch)| {
         current.producer_epoch == NO_PRODUCER_EPOCH
             || producer_id == current.producer_id
@@ -140,6 +143,7 @@ fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
         return Next::Fence;
     }
 
+    // No higher epoch is left, so the producer gets another producer id.
     if current.is_epoch_exhausted()
         && expected.is_none_or(|(_, epoch)| epoch == current.producer_epoch)
     {

@@ -21,11 +21,6 @@ impl TransactionMachine {
         &self,
         transactional_id: String,
     ) -> describe_transactions::TransactionState {
-        let refused = |transactional_id, code: ErrorCode| describe_transactions::TransactionState {
-            error_code: code.code(),
-            transactional_id,
-            ..Default::default()
-        };
         if transactional_id.is_empty() {
             return refused(transactional_id, ErrorCode::InvalidRequest);
         }
@@ -67,6 +62,14 @@ impl TransactionMachine {
             }
         }
         Ok(listed)
+    }
+}
+
+fn refused(transactional_id: String, code: ErrorCode) -> describe_transactions::TransactionState {
+    describe_transactions::TransactionState {
+        error_code: code.code(),
+        transactional_id,
+        ..Default::default()
     }
 }
 

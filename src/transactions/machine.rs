@@ -2,6 +2,10 @@
 //!
 //! The records hold the whole state of an id, except for the epoch before the latest bump. That epoch only serves to
 //! recognize repeated requests, and is lost when the shard ends, as in Kafka.
+//!
+//! A [`Decision`] collects what one request or timer produces: records, replies and timers. The
+//! *marker sender* is the actor that has partitions write the markers of ending transactions. A
+//! *switch* is a planned move of all clients, with their transactional ids, to another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -117,7 +121,8 @@ impl TransactionMachine {
         Ok(())
     }
 
-    /// Replaces the state of an id, and updates the sets of ids to match.
+    /// Replaces the state of a transactional id with that from a record, or removes the id if `state` is
+    /// `None`. Keeps the sets of ids with an open and with an ending transaction in step.
     fn set_state(&mut self, id: Arc<str>, state: Option<Transaction>) {
         let status = state.as_ref().map(|state| state.status);
         if status == Some(Status::Ongoing) {
@@ -140,6 +145,7 @@ impl TransactionMachine {
                 self.transactions.remove(&id);
             }
             Some(mut state) => {
+                // The record does not have the epoch before the last bump, so keep the one in memory.
                 if let Some(current) = self.transactions.get(&id) {
                     state.last_producer_epoch = current.last_producer_epoch;
                 }
@@ -182,6 +188,7 @@ impl TransactionMachine {
         if !out.records.is_empty() {
             info!(count = out.records.len(), "transactional ids have expired");
         }
+        // After a full batch, go on at once with the next.
         let next = if is_full { now } else { now + self.settings.expiration_interval_ms };
         out.timers.push((Timer::Expiry, Some(next)));
         out
@@ -193,7 +200,8 @@ impl TransactionMachine {
             > self.settings.batch_bytes_max / 4
     }
 
-    /// Adds the decision about a request to `out`.
+    /// Passes a request to its handler, and adds the records and the reply to `out`. Unlike `decide`, it
+    /// never holds an AddPartitions request back.
     pub(super) fn decide_now(
         &mut self,
         ticket: Ticket,
@@ -202,6 +210,7 @@ impl TransactionMachine {
         out: &mut Decision<Self>,
     ) {
         let reply = match request {
+            // Requests of producers.
             TransactionRequest::Init { transactional_id, timeout_ms, expected, fresh_id } => {
                 self.init(&transactional_id, timeout_ms, expected, fresh_id, now, out)
             }
@@ -237,6 +246,8 @@ impl TransactionMachine {
                 };
                 self.end(&transactional_id, &end, now, out)
             }
+
+            // Requests of tools.
             TransactionRequest::Expire { transactional_id, fresh_id } => {
                 self.time_out(&transactional_id, fresh_id, now, out)
             }
@@ -247,7 +258,10 @@ impl TransactionMachine {
                 let listed = self.list(&filters, now);
                 listed.map_or_else(TransactionReply::Refused, TransactionReply::List)
             }
+
+            // Requests of the marker sender.
             TransactionRequest::AwaitMarkers { afresh, max } => {
+                // The reply comes later if there is no work now.
                 return self.await_markers(ticket, afresh, max, out);
             }
             TransactionRequest::MarkersWritten(written) => {
@@ -256,11 +270,16 @@ impl TransactionMachine {
                 reply
             }
             TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, out),
+
+            // A producer has tried to write to a topic that does not exist.
             TransactionRequest::Attempted(id) => self.note_attempt(id),
+
+            // A switch takes the ids from this cluster, or brings those of another.
             TransactionRequest::Export(switch) => self.export(&switch),
             TransactionRequest::Import(switch, producers) => {
                 self.import(&switch, &producers, now, out)
             }
+
             TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
         };
         out.replies.push((ticket, reply));

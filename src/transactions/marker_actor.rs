@@ -154,7 +154,8 @@ impl MarkerSender {
         }));
     }
 
-    /// Asks a shard for transactions that need markers.
+    /// Asks a shard (the coordinator of one partition of `__transaction_state`) for transactions that
+    /// need markers, unless a request is in flight already. The shard answers once it has some.
     fn poll_shard(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
         let Some(link) = self.links.get_mut(&shard) else { return };
         let (partition, leader_epoch) = shard;
@@ -167,11 +168,13 @@ impl MarkerSender {
         let under_way = link.under_way.lock().len();
         let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
         if max == 0 {
+            // Too many transactions are in progress, so try again after a pause.
             let pause = BACKOFF.delay();
             ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
             return;
         }
 
+        // With `afresh`, the shard also returns the transactions that it has handed out before.
         let request = TransactionRequest::AwaitMarkers { afresh: !link.has_polled, max };
         let shards = self.spec.shards.clone();
         let asking = async move { shards.ask_in(shard, request).await };
@@ -205,6 +208,7 @@ impl MarkerSender {
 
         link.has_polled = true;
         let mut fresh = markers;
+        // `insert` marks a transaction as in progress, and returns false if it was so already.
         fresh.retain(|transaction| link.under_way.lock().insert(written(transaction)));
         let under_way = link.under_way.clone();
         let held_up = link.held_up.clone();
@@ -216,6 +220,7 @@ impl MarkerSender {
             let _ = deliveries.send(delivery).await;
         };
         ctx.spawn(wrap_future::<_, Self>(handing).map(move |(), sender, ctx| {
+            // The shard needs a new producer id to abort a transaction whose epochs are exhausted.
             if needs_producer_id {
                 sender.send_producer_id(shard, ctx);
             } else {
@@ -327,6 +332,8 @@ impl Drop for Delivery {
 }
 
 impl Delivery {
+    /// Prepares to write the markers of the transactions in `open`. `under_way` and `held_up` are shared
+    /// by all deliveries of the shard: its transactions in progress, and how many of them are blocked.
     fn new(
         spec: MarkerSpec,
         shard: ShardKey,
@@ -375,7 +382,8 @@ impl Delivery {
         self.open.is_empty() && self.refused.is_empty() && self.reports.is_empty()
     }
 
-    /// Sends all markers, and repeats them for as long as it takes, or until another shard has the work.
+    /// Sends all markers, and reports each complete transaction to the shard. Failed requests are repeated
+    /// with a backoff for as long as it takes, or until another broker coordinates the transactions.
     async fn run(mut self) {
         let mut backoff = BACKOFF;
         let mut rounds = 0;
@@ -395,6 +403,7 @@ impl Delivery {
 
             // Some transactions have no partitions to mark, and are complete at once.
             self.report_to_shard();
+            // Once the backoff is at its longest, an unanswered request counts as blocked too.
             let is_longest = backoff.is_longest();
             self.await_answers(backoff.next_delay()).await;
             self.count_waiting(without_leader, is_longest);
@@ -504,8 +513,8 @@ impl Delivery {
         }
     }
 
-    /// Handles the shard's answer to a report, and queues the transactions that must be reported
-    /// again.
+    /// Handles the shard's answer to a report that some transactions have all their markers. Those whose
+    /// final state it has not written are queued, to be reported again.
     fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
         // A panic in the reporting task ends the actor, like any panic in a delivery.
         let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));

@@ -18,12 +18,12 @@ use vltava_coordinator::{Decision, Ticket};
 use vltava_protocol::types::Millis;
 
 impl TransactionMachine {
-    /// Handles the marker sender's request for up to `max` transactions: replies at once, or later
-    /// when a transaction needs markers. With `afresh`, transactions that were handed out before
-    /// count too.
+    /// Handles the marker sender's request for up to `max` transactions that need markers: replies at
+    /// once, or later when there is one. Each transaction is handed out only once, unless `afresh` asks
+    /// to start over, as a restarted sender does.
     ///
-    /// An earlier waiting request gets `Done`, after which the sender does not repeat it. Otherwise
-    /// the two requests would replace each other for ever.
+    /// Only one request waits at a time. An earlier one gets `Done`, after which the sender does not
+    /// repeat it. Otherwise the two requests would replace each other for ever.
     pub(super) fn await_markers(
         &mut self,
         ticket: Ticket,
@@ -38,19 +38,20 @@ impl TransactionMachine {
             self.handed.clear();
         }
 
-        let open: Vec<Arc<str>> =
+        let unassigned: Vec<Arc<str>> =
             self.preparing.difference(&self.handed).take(max).cloned().collect();
+        // The sender also fetches producer ids, for aborts of transactions whose epochs are exhausted.
         let needs_id = !self.needing_producer_id.is_empty();
-        if open.is_empty() && !needs_id {
+        if unassigned.is_empty() && !needs_id {
             self.sender = Some(ticket);
             return;
         }
 
-        let markers = open
+        let markers = unassigned
             .iter()
             .filter_map(|id| Some(markers_for(id, self.transactions.get(id)?)))
             .collect();
-        self.handed.extend(open);
+        self.handed.extend(unassigned);
         out.replies.push((ticket, markers_reply(markers, needs_id)));
     }
 
@@ -75,13 +76,15 @@ impl TransactionMachine {
     }
 
     /// Writes the final state of the transactions whose markers are all written. A report that does
-    /// not match the id's ending transaction is out of date, and is ignored.
+    /// not match the id's ending transaction is out of date, and is ignored. The reply lists the
+    /// transactions whose state could not be written.
     pub(super) fn markers_written(
         &mut self,
         written: &[Written],
         now: Millis,
         out: &mut Decision<Self>,
     ) -> TransactionReply {
+        // Without duplicates, so that no transaction is completed twice.
         let written: BTreeSet<&Written> = written.iter().collect();
         let mut failed = Vec::new();
         for report in written {
@@ -99,6 +102,7 @@ impl TransactionMachine {
                 failed.push(report.clone());
             }
         }
+
         if failed.is_empty() {
             TransactionReply::Done
         } else {

@@ -63,7 +63,8 @@ pub(super) fn transaction(
         value.client_transaction_version = state.client_version;
     }
 
-    let value = TransactionValue::TransactionLog(value).encode(i16::from(is_tagged))?;
+    let version = if is_tagged { 1 } else { 0 };
+    let value = TransactionValue::TransactionLog(value).encode(version)?;
     Ok(StoredRecord { key: key(transactional_id)?, value: Some(value) })
 }
 
@@ -80,6 +81,7 @@ fn key(transactional_id: &str) -> Result<bytes::Bytes, EncodeError> {
 
 /// Decodes a record. One with an unknown key type or an unknown state is [`Entry::Unknown`].
 pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
+    // A key begins with its type, and only type 0 exists.
     if record.key.get(..2) != Some(&[0, 0]) {
         return Ok(Entry::Unknown);
     }

@@ -1,5 +1,8 @@
 //! Moves transactional ids to another cluster in a planned switch (`protocol::mirrors::switch`).
 //!
+//! A *switch* moves all clients from one cluster, the *source*, to a cluster that mirrors it. The
+//! producers go on there with their ids and epochs.
+//!
 //! The source lets open transactions end, and then changes no id any more, so each export of it is the same. After the
 //! switch it forgets the ids: a producer that returns by a failover must not go on with half of a transaction.
 
@@ -51,11 +54,8 @@ impl TransactionMachine {
         if let Some(unfinished) = self.ongoing.first().or(self.preparing.first()) {
             return TransactionReply::Exported(Err(unfinished.to_string()));
         }
-        TransactionReply::Exported(Ok(self
-            .transactions
-            .iter()
-            .map(|(name, state)| exported(name, state))
-            .collect()))
+        let producers = self.transactions.iter().map(|(name, state)| exported(name, state));
+        TransactionReply::Exported(Ok(producers.collect()))
     }
 
     /// Stores as many producers as one batch holds. The caller repeats the request until the reply is `Done`.
@@ -80,6 +80,7 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> Result<(), ErrorCode> {
+        // Imports are valid only in this stage of the switch, which the shard may not have seen yet.
         if !producers.is_empty()
             && switches::in_stage(&self.image, switch, &[Stage::Opening]).is_none()
         {
@@ -90,7 +91,8 @@ impl TransactionMachine {
             let Producer { name, timeout_ms, status, client_version, .. } = producer;
             let (producer_id, producer_epoch) = producer.current;
             let (previous_producer_id, last_producer_epoch) = producer.former;
-            // Only ids without an unfinished transaction are exported.
+            // Only ids without an unfinished transaction are exported, and these are the states that
+            // may expire.
             let status = Status::from_id(*status)
                 .filter(|status| status.may_expire())
                 .ok_or(ErrorCode::InvalidRequest)?;
@@ -104,6 +106,7 @@ impl TransactionMachine {
                     continue;
                 }
                 _ if self.is_full(out) => return Err(ErrorCode::ConcurrentTransactions),
+                // The id has an unfinished transaction in this cluster, which must end first.
                 Some(local) if !local.status.may_expire() => {
                     if local.status == Status::Ongoing {
                         self.abort_as_server(name, None, now, out)?;
