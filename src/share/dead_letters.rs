@@ -6,6 +6,10 @@
 //!
 //! Keys and values of an encrypted topic never go to an unencrypted queue: the dead letters then have only headers. The
 //! group chooses the queue, so the fields of all masked tags are masked there.
+//!
+//! A *dead letter* is the record in the queue, and its *original* the record that was rejected or
+//! delivered too often. A topic can *mask* (hide) the fields that its schemas mark with certain tags.
+//! Its records may be on the disk, or in the object store if it is *tiered* or *diskless*.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -116,6 +120,7 @@ async fn write(
     peers: Arc<Peers>,
     letters: DeadLetters,
 ) -> Result<(), ErrorCode> {
+    // The offset from which dead letters are still to be written.
     let mut from = 0;
     let mut result = Ok(());
     // All reads of the originals share one retry budget, so that an unavailable object store does
@@ -156,8 +161,9 @@ async fn send(
 
     // Encrypted keys and values must not end up in an unencrypted queue.
     let mut copied = &originals.records;
-    let none = BTreeMap::new();
+    let no_records = BTreeMap::new();
     if originals.are_encrypted && !queue.is_encrypted {
+        // The warning has a rate limit.
         if WITHHELD.passes() {
             tracing::warn!(
                 group = %letters.group, partition = %letters.name, queue = queue.topic,
@@ -165,7 +171,7 @@ async fn send(
                  encryption.key on the queue"
             );
         }
-        copied = &none;
+        copied = &no_records;
     }
 
     let now = context.partitions.deletions().stamp(&context.clock);
@@ -177,7 +183,8 @@ async fn send(
     let written =
         produce::send(&Peer(peers, queue.leader), target, records, PRODUCE_TIMEOUT_MS).await;
     context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
-    Ok(written.map(|_| next)?)
+    written?;
+    Ok(next)
 }
 
 /// Finds the partition of the group's dead-letter queue for these records. If the topic is missing
@@ -193,6 +200,7 @@ async fn find_or_create_queue(
     // The broker writes with its own rights, so a group must not name an internal topic. Records in
     // the schemas topic could even remove masked tags.
     let is_internal = topic.starts_with("__") || topic == config.schema_registry_topic();
+    // Nor may it name a topic without the prefix that the broker reserves for queues.
     if topic.is_empty() || is_internal || !topic.starts_with(prefix) {
         return Err(ErrorCode::InvalidConfig);
     }
@@ -243,6 +251,8 @@ fn find_queue(
     let count = i32::try_from(queue_topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = letters.id.partition % count;
     let leader = queue_topic.partition(partition).and_then(|registration| registration.leader());
+
+    // A topic stays encrypted with its last master key if the setting is merely removed.
     let former_key = former_master_key(image, topic).and_then(master_key);
     Ok(Some(Queue {
         is_encrypted: settings.encryption_key.is_some()
@@ -254,7 +264,8 @@ fn find_queue(
     }))
 }
 
-/// Reads the keys and values of the records from `from` on, if the group wants them copied.
+/// Reads the keys and values of the records from `from` on, if the group wants them copied into the
+/// dead letters. One call covers about a mebibyte, up to [`Originals::last`].
 ///
 /// Records that cannot be read are left out, so their dead letters have only headers. If the
 /// failure may be temporary, the read is retried after each backoff in `pauses`.
@@ -264,6 +275,7 @@ async fn read_originals(
     from: Offset,
     pauses: &mut impl Iterator<Item = Duration>,
 ) -> Originals {
+    // A result without any originals, which covers the offsets up to `last`.
     let none_up_to =
         |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
     let copies = group_setting(&context.image.load(), letters, COPY_RECORD_SETTING)
@@ -275,6 +287,7 @@ async fn read_originals(
 
     let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
     loop {
+        // The key is checked before and after the read, since it may arrive in between.
         let lacked_key = awaits_master_key(&replica);
         if let Some(originals) = try_read_originals(context, &replica, letters, from).await {
             return originals;
@@ -287,7 +300,7 @@ async fn read_originals(
         }
 
         // A retry can only help if the records still exist, and the read depends on more than the
-        // disk.
+        // local disk: on the object store, or on the schemas for the masks.
         let is_in_log = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
         let may_be_temporary =
             is_in_log && (replica.is_diskless() || replica.is_tiered() || is_masked);
@@ -333,9 +346,10 @@ async fn try_read_originals(
     from: Offset,
 ) -> Option<Originals> {
     let view = replica.view().await.ok()?;
-    let wanted = letters.clone();
+    let letters_to_collect = letters.clone();
     let end = view.high_watermark();
 
+    // Read from the object store if the records have left the disk, or were never on it.
     let remote_batches = match Remote::new(&context.partitions, replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
             Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
@@ -347,6 +361,7 @@ async fn try_read_originals(
         _ => None,
     };
 
+    // Otherwise read the local log, which may block.
     let log = replica.settings().log.clone();
     let reading = vltava_runtime::blocking::spawn_blocking(move || {
         let mut are_encrypted = log.encryption_key.is_some();
@@ -365,21 +380,23 @@ async fn try_read_originals(
     let (batches, are_encrypted) = reading.await.ok()??;
 
     let batches = match (context.mask)(letters.id, batches).await {
-        // A key has a tag, and keys cannot be masked.
+        // The records' key has a masked tag, and keys cannot be masked.
         Err(ErrorCode::TopicAuthorizationFailed) => {
             return letters.next(from).map(unmaskable);
         }
         masked => masked.ok()?,
     };
 
-    let collecting =
-        vltava_runtime::blocking::spawn_blocking(move || collect(&batches, from, &wanted));
+    let collecting = vltava_runtime::blocking::spawn_blocking(move || {
+        collect(&batches, from, &letters_to_collect)
+    });
     let (records, last) = collecting.await.ok()?;
     Some(Originals { records, last, are_encrypted })
 }
 
-/// Collects the `wanted` records from `from` on out of `batches`, up to about a mebibyte. Also
-/// returns the last offset that was examined.
+/// Copies out of `batches` the records from `from` on that get a dead letter (those in `wanted`), up
+/// to about a mebibyte. Also returns the last offset that was examined. Records that cannot be
+/// decoded are left out.
 fn collect(
     batches: &[u8],
     from: Offset,
@@ -394,6 +411,7 @@ fn collect(
             if size > READ_BYTES {
                 return (originals, seen);
             }
+            // The first range of dead letters at or after this record. Without one, all are found.
             let Some(next) = wanted.next(record.offset) else { return (originals, record.offset) };
             if next.first == record.offset && record.offset >= from {
                 size += record.size_in_bytes;

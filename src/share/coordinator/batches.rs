@@ -34,10 +34,11 @@ pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batc
         .map(|batch| Batch { first: batch.first.max(from), ..*batch })
         .filter(|batch| batch.first <= batch.last)
         .collect();
+    // The range that starts first is at the end, where it can be popped.
     waiting.sort_unstable_by_key(|batch| std::cmp::Reverse(batch.first));
 
-    // Sweep over the offsets. `begun` has the ranges that start at or before the current offset, as
-    // delivery count, state and last offset, so that the winning range is on top.
+    // A sweep line over the offsets. The heap `begun` has the ranges that start at or before the
+    // current offset, as delivery count, state and last offset, so that the winning range is on top.
     let mut begun: BinaryHeap<(i16, i8, Offset)> = BinaryHeap::new();
     let mut out: Vec<Batch> = Vec::new();
     let mut offset = Offset::MIN;
@@ -45,6 +46,7 @@ pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batc
         while let Some(batch) = waiting.pop_if(|batch| batch.first <= offset) {
             begun.push((batch.count, batch.state, batch.last));
         }
+        // A range that has ended is dropped only when it comes to the top.
         while begun.peek().is_some_and(|(_, _, last)| *last < offset) {
             begun.pop();
         }
@@ -58,6 +60,7 @@ pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batc
                 let Some(after) = last.checked_add(1) else { return out };
                 offset = after;
             }
+            // No range covers this offset, so jump to the next one.
             (None, Some(next)) => offset = next,
             (None, None) => return out,
         }

@@ -162,22 +162,25 @@ impl Network {
             .iter()
             .map(|(id, partitions)| (*id, partitions.iter().map(R::partition).collect()))
             .collect();
-        let mut open: BTreeMap<Key, R::Partition> = BTreeMap::new();
+        let mut remaining: BTreeMap<Key, R::Partition> = BTreeMap::new();
         for (id, partitions) in topics {
-            open.extend(partitions.into_iter().map(|data| ((id, R::partition(&data)), data)));
+            for data in partitions {
+                remaining.insert((id, R::partition(&data)), data);
+            }
         }
 
         let mut results: BTreeMap<Key, R::Result> = BTreeMap::new();
         let deadline = Instant::now() + RETRY_PERIOD;
         let mut backoff = BACKOFF;
         loop {
-            for (key, result) in self.try_once::<R>(&group_id, &open).await {
-                if !self.is_retriable(key, R::outcome(&result).1) {
-                    open.remove(&key);
+            for (key, result) in self.try_once::<R>(&group_id, &remaining).await {
+                let (_, error_code, ..) = R::outcome(&result);
+                if !self.is_retriable(key, error_code) {
+                    remaining.remove(&key);
                 }
                 results.insert(key, result);
             }
-            if open.is_empty() || Instant::now() + backoff.delay() >= deadline {
+            if remaining.is_empty() || Instant::now() + backoff.delay() >= deadline {
                 break;
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -198,7 +201,8 @@ impl Network {
 
     /// Whether an error may be gone at the next try. An unknown partition counts if this broker
     /// knows it, because the coordinator may not have seen a new topic yet.
-    fn is_retriable(&self, (topic_id, partition): Key, code: i16) -> bool {
+    fn is_retriable(&self, key: Key, code: i16) -> bool {
+        let (topic_id, partition) = key;
         match ErrorCode::from_code(code) {
             Some(
                 ErrorCode::CoordinatorNotAvailable
@@ -215,23 +219,24 @@ impl Network {
         }
     }
 
-    /// Asks the coordinators of the `open` partitions once. Partitions without a coordinator are
-    /// missing in the result.
+    /// Sends one request to each broker that coordinates some of `partitions`, concurrently. Partitions
+    /// without a coordinator are missing in the result.
     async fn try_once<R: ByPartition>(
         &self,
         group_id: &Arc<str>,
-        open: &BTreeMap<Key, R::Partition>,
+        partitions: &BTreeMap<Key, R::Partition>,
     ) -> Results<R>
     where
         Self: Lanes<R>,
     {
+        // The coordinators' topic is created at its first use.
         if self.image.load().topics.by_name(SHARE_TOPIC).is_none() {
             (self.create_topic)().await;
         }
 
         let image = self.image.load_full();
         let mut by_node: BTreeMap<NodeId, Part<R>> = BTreeMap::new();
-        for (key, data) in open {
+        for (key, data) in partitions {
             let Some(node) = coordinator(&image, group_id, *key) else { continue };
             let part = by_node.entry(node).or_insert_with(|| Part {
                 group_id: group_id.clone(),

@@ -1,6 +1,10 @@
 //! The operations on a share partition's state: initialize, read, write and delete.
 //!
 //! The checks come in Kafka's order, because it decides which error the caller gets.
+//!
+//! A *share partition* is one partition as one share group reads it (KIP-932). Its *state epoch* rises
+//! when the group's offsets are set, and `current.now` is its latest state. A record is either a
+//! *snapshot* of the whole state, or an *update* with only the changed ranges.
 
 use super::batches::{Batch, combine};
 use super::machine::ShareMachine;
@@ -47,6 +51,7 @@ impl ShareMachine {
         require(!is_old, ErrorCode::FencedStateEpoch)?;
         self.require_topic(key)?;
 
+        // Without a start offset, the partition's leader chooses one, and no count is known yet.
         let has_start = request.start_offset != Offset::from(NONE);
         let state = Snapshot {
             snapshot_epoch: current
@@ -119,7 +124,8 @@ impl ShareMachine {
         self.require_topic(key)?;
 
         let stored = &current.now;
-        // The start offset never goes back, and a completed-record count is valid only with its own start offset.
+        // The start offset never goes back. `complete_count` counts the finished records from the start
+        // offset on, so it must come from the side whose start offset is kept.
         let complete_count = match change.start_offset.cmp(&stored.start_offset) {
             std::cmp::Ordering::Less => stored.complete_count,
             std::cmp::Ordering::Equal => change.delivery_complete_count.max(stored.complete_count),
@@ -211,6 +217,7 @@ impl ShareMachine {
                 leader_epoch,
                 start_offset,
                 complete_count,
+                // Merges the new ranges with each other only.
                 batches: combine(&[], &batches, start_offset),
             };
             records::update(key, &update)

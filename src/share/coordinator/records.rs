@@ -122,10 +122,12 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     let value = record.value.clone();
     match ShareKey::decode(record.key.clone())? {
         ShareKey::ShareSnapshot(key) => {
-            let topic_id = key.topic_id;
-            let partition = key.partition;
-            let share_partition =
-                SharePartition { topic_id, partition, group_id: key.group_id.into() };
+            let share_partition = SharePartition {
+                topic_id: key.topic_id,
+                partition: key.partition,
+                group_id: key.group_id.into(),
+            };
+            // A snapshot's tombstone deletes the state.
             let Some(value) = value else { return Ok(Entry::Snapshot(share_partition, None)) };
             match ShareValue::decode(SNAPSHOT, value)? {
                 ShareValue::ShareSnapshot(value) => {
@@ -134,11 +136,13 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
                 ShareValue::ShareUpdate(_) => Ok(Entry::Unknown),
             }
         }
+
         ShareKey::ShareUpdate(key) => {
-            let topic_id = key.topic_id;
-            let partition = key.partition;
-            let share_partition =
-                SharePartition { topic_id, partition, group_id: key.group_id.into() };
+            let share_partition = SharePartition {
+                topic_id: key.topic_id,
+                partition: key.partition,
+                group_id: key.group_id.into(),
+            };
             let value = value.map(|value| ShareValue::decode(UPDATE, value)).transpose()?;
             match value {
                 Some(ShareValue::ShareUpdate(value)) => {

@@ -34,8 +34,9 @@ pub struct ShareCoordinator {
 type Sent = Result<oneshot::Receiver<ShareReply>, ErrorCode>;
 
 impl ShareCoordinator {
-    /// Passes each partition of a request to its shard, and collects the results until the write
-    /// timeout. As in Kafka, a request without a group id gets no results.
+    /// Answers any of the share coordinator's requests: passes each of its partitions to the shard that
+    /// has its state, and collects the results until the write timeout. As in Kafka, a request without a
+    /// group id gets no results.
     pub async fn serve<R: ByPartition>(&self, request: R) -> R::Response {
         let (group_id, topics) = request.into_parts();
         if group_id.is_empty() {

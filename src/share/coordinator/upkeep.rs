@@ -31,11 +31,14 @@ impl ShareMachine {
         }
     }
 
-    /// Writes old snapshots again, so that the log can be pruned, and sets the timer for the next
-    /// round. Nothing is written if every snapshot is such a renewal already, as then no partition
-    /// is in use.
+    /// Writes the snapshots of share partitions that have not had one for a while ("cold" ones) again, so
+    /// that the older records can be deleted, and sets the timer for the next round.
+    ///
+    /// Nothing is written if every snapshot is such a renewal already, because then no partition has been
+    /// in use since the last round.
     pub(super) fn write_cold_snapshots(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
+        // A renewal keeps the creation time of its snapshot, and gets a new time of writing.
         let are_all_renewed =
             self.states.values().all(|state| state.now.created_ms != state.now.written_ms);
         if !are_all_renewed {
@@ -56,6 +59,7 @@ impl ShareMachine {
             }
         }
 
+        // After a full batch, go on at once with the next.
         let next = if self.is_full(&out) { now } else { now + self.settings.cold_interval_ms };
         out.timers.push((Timer::Cold, Some(next)));
         out

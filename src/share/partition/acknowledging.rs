@@ -1,4 +1,8 @@
-//! Acknowledgements of members.
+//! Applies the acknowledgements of a share group's members (KIP-932).
+//!
+//! A member *holds* a record from its acquisition until it acknowledges it or its lock expires. The
+//! records from the start offset up to `next` are *in flight*, and are kept as *runs*: ranges of
+//! neighbours in the same state.
 
 use super::machine::{Machine, change, released};
 use super::request::AcknowledgementBatch;
@@ -70,6 +74,7 @@ impl Machine {
     ) -> Result<(), ErrorCode> {
         let types: Vec<AckType> =
             batch.types.iter().map(|code| AckType::from_code(*code)).collect::<Result<_, _>>()?;
+
         let records = Span::new(batch.first, batch.last);
         let last_index = batch
             .last
@@ -80,9 +85,11 @@ impl Machine {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // All these records are done already.
         if records.last < self.start {
             return Ok(());
         }
+        // The member cannot hold a record that is not in flight.
         if self.runs.is_empty() {
             return Err(ErrorCode::InvalidRecordState);
         }
@@ -124,6 +131,8 @@ impl Machine {
         let outcome = match ack_type {
             AckType::Accept => Outcome::Acknowledged,
             AckType::Release => released(run, settings),
+            // `Archiving` records are first written to the dead-letter queue. `Archived` ones are never
+            // delivered again.
             AckType::Reject if settings.has_dead_letters => Outcome::Archiving(Cause::Rejected),
             AckType::Gap | AckType::Reject => Outcome::Archived,
             AckType::Renew => {

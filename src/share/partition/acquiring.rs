@@ -5,6 +5,9 @@
 //!
 //! Records that were delivered often come in ever smaller portions, and alone at their last delivery: if one of them
 //! makes consumers fail, the others of its batch are spared.
+//!
+//! The records from the start offset up to `next` are *in flight*, and are kept as *runs*: ranges of
+//! neighbours in the same state. A record is *archived* if it is never to be delivered.
 
 use super::machine::{Machine, lock};
 use super::request::{AcquireOrder, FetchedBatch};
@@ -44,8 +47,10 @@ struct Portion {
 
 impl Machine {
     /// Acquires records for a member out of the `fetched` batches, which were read at `order.from`:
-    /// first records that have become available again, then new ones. Returns their ranges with the
-    /// delivery counts.
+    /// first records that have become available again, then new ones. `order` has the member's limits,
+    /// and `rule` leaves out records such as those of aborted transactions.
+    ///
+    /// Returns the acquired ranges with their delivery counts.
     pub(super) fn acquire(
         &mut self,
         member: &str,
@@ -58,20 +63,26 @@ impl Machine {
         let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
         let Some((wanted, last)) = self.room(order, tail.last, settings) else { return Vec::new() };
         let first = head.base.max(self.start);
+        // Records before the first fetched batch were removed by compaction.
         self.skip_missing(order.from, head.base);
 
+        // First the records that are in flight already.
         let order = &AcquireOrder { records_max: usize::try_from(wanted).unwrap_or(0), ..*order };
         let mut acquisition = Acquisition::new(member, order, rule, now, settings);
         let in_flight = Span::new(first, last.min(self.next - 1));
         self.take_available(in_flight, &mut acquisition);
 
-        acquisition.enter_batch(NOTHING, false);
+        // Leaving the last batch ends the acquisition if the member has enough, or has got records that
+        // were delivered often. Otherwise go on with new records.
+        let was_delivered_often = false;
+        acquisition.enter_batch(NOTHING, was_delivered_often);
         if !acquisition.is_over && self.next <= last {
             let left = wanted - acquisition.taken;
             let new = self.add_new(fetched, Span::new(first, last), left, order);
             self.take_available(new, &mut acquisition);
         }
 
+        // Move the start offset past records that were archived.
         self.advance();
         acquisition.answer()
     }
@@ -120,6 +131,7 @@ impl Machine {
         order: &AcquireOrder,
     ) -> Span {
         if self.runs.is_empty() && within.first > self.next {
+            // Nothing is in flight, so the start can simply move past the gap in the log.
             self.start = within.first;
             self.next = within.first;
         } else if within.first > self.next {
@@ -127,13 +139,15 @@ impl Machine {
             self.push(Span::new(self.next, within.first - 1), State::Archived, 0);
         }
 
+        // `enough` is the last offset that the member needs. Without a strict limit, go on to the end
+        // of its batch.
         let first = self.next;
         let enough = first.saturating_add(left - 1).min(within.last);
         let last = if order.is_strict {
             enough
         } else {
-            let holding = fetched.iter().find(|batch| batch.last >= enough);
-            holding.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
+            let containing = fetched.iter().find(|batch| batch.last >= enough);
+            containing.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
         };
 
         // Split into ranges of about the member's batch size, at batch boundaries of the log.
@@ -171,8 +185,9 @@ impl Machine {
                 }
             }
 
+            // The verdict applies to the first of these records and those up to `last`. The clamp makes
+            // sure that it covers at least one, or this loop would be endless.
             let (last, verdict) = acquisition.rule.judge(records, run.deliveries);
-            // Clamps the end offset: a range that does not cover the first record would make this loop endless.
             let records = Span::new(records.first, last.clamp(records.first, records.last));
             from = records.last + 1;
             match verdict {
@@ -243,13 +258,14 @@ impl<'a> Acquisition<'a> {
             self.taken >= self.wanted || had_often || (was_delivered_often && self.taken > 0);
     }
 
-    /// Acquires the first of `records`, which belong to one `run`, as far as the limits allow.
+    /// Acquires as many of `records`, from their start, as the limits allow. They all belong to `run`.
     /// Returns the acquired range, or `None` if no record may be acquired.
     fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
         let deliveries_max = self.settings.deliveries_max;
 
         let mut count = records.len();
-        // The portion of a batch is halved with each delivery from the threshold on.
+        // From half of the delivery limit on, the number of records that a member gets from this batch
+        // is halved with each delivery, to single out a record that makes consumers fail.
         if run.deliveries >= throttle_threshold(self.settings) {
             let shift =
                 u32::try_from(run.deliveries - throttle_threshold(self.settings) + 1).unwrap_or(0);
@@ -257,6 +273,8 @@ impl<'a> Acquisition<'a> {
             let max = *self.portion.max.get_or_insert(fewer);
             count = count.min(max - self.portion.taken);
         }
+
+        // At its last delivery a record comes alone.
         let is_last_delivery = deliveries_max > 2 && run.deliveries >= deliveries_max - 1;
         if is_last_delivery {
             count = count.min(1 - self.portion.taken);
@@ -269,6 +287,7 @@ impl<'a> Acquisition<'a> {
             self.is_over = true;
             return None;
         }
+
         self.taken += count;
         self.portion.taken += count;
         self.is_over = is_last_delivery

@@ -23,7 +23,8 @@ pub(super) struct Choice {
 
 impl Choice {
     /// Decides about the available records of `within`, by the rules in the module's documentation,
-    /// and chooses up to `wanted` of them for delivery.
+    /// and chooses up to `wanted` of them for delivery. `runs` has the state of each record in flight,
+    /// and `facts` its key, priority, due time and filter result.
     pub(super) fn new(
         runs: &Runs,
         facts: &Facts,
@@ -40,6 +41,7 @@ impl Choice {
             let is_available = run.state == State::Available;
             let seen = Span::new(records.first, records.last.min(within.last));
             for (offset, fact) in facts.within(seen) {
+                // The filter matters only for available records: any other was delivered or delayed already.
                 let Some(fact) = fact.filter(|fact| !is_available || fact.is_wanted) else {
                     // The record is missing from the log, or the group's filter excludes it.
                     if is_available {
@@ -47,8 +49,12 @@ impl Choice {
                     }
                     continue;
                 };
+
                 // Records that cannot be delivered here still block later ones with their key.
-                let is_first_of_key = fact.key.is_none_or(|key| busy_keys.insert(key));
+                let is_first_of_key = match fact.key {
+                    Some(key) => busy_keys.insert(key),
+                    None => true,
+                };
                 if !is_available || offset < within.first {
                     continue;
                 }

@@ -35,9 +35,11 @@ pub(super) fn find_truncation(
     is_cut.then_some(began)
 }
 
-/// Forgets the records from `end` on, also in the share coordinator, by initializing the state
-/// again. That drops all its ranges there, so the remaining ones are returned as changes to write
-/// again, together with the shortened state.
+/// Removes the records from `end` on from a share partition's `stored` state, here and at the share
+/// coordinator, so that the new records at these offsets are delivered.
+///
+/// That takes a new initialization, which drops all ranges at the coordinator. So this returns the
+/// shortened state, and its remaining ranges as changes that the caller must write again.
 ///
 /// Fails with `NOT_LEADER_OR_FOLLOWER` if another broker may lead.
 pub(super) async fn rewind(
@@ -47,7 +49,8 @@ pub(super) async fn rewind(
     mut stored: PartitionResult,
     end: Offset,
 ) -> Result<(PartitionResult, Vec<StateBatch>), ErrorCode> {
-    // A replaced leader's log also ends early, and the share coordinator accepts an initialization from any broker.
+    // Confirm the leadership first. The log of a leader that was replaced also ends early, and the
+    // share coordinator would accept its initialization.
     if !replica.still_leads().await {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
@@ -76,6 +79,7 @@ pub(super) async fn rewind(
         topics: vec![topic],
         ..Default::default()
     };
+
     let response = node.persister.initialize(request).await;
     let result = response.results.first().and_then(|topic| topic.partitions.first());
     result_for_members(

@@ -202,8 +202,11 @@ impl SharePartition {
         fetched.iter().map(|batch| !batch.is_aborted && !state.facts.have(batch.base)).collect()
     }
 
-    /// Like [`SharePartition::acquire`], for a group with delays, ordering or filters. `facts`
-    /// describe the batches that were newly inspected.
+    /// Acquires records of the `fetched` batches for a group that delays, orders or filters its records.
+    /// Returns their ranges with the delivery counts.
+    ///
+    /// `facts` has the key, priority, due time and filter result of each record, for the batches that
+    /// have not been inspected before. They are remembered for as long as the records are in flight.
     pub fn select(
         self: &Arc<Self>,
         member: &str,
@@ -224,6 +227,8 @@ impl SharePartition {
 
         let acquired = machine.select(member, fetched, order, all_facts, now, &settings);
         all_facts.forget_before(machine.start);
+
+        // Start the timer for the new locks, and tell the share coordinator of filtered records.
         self.schedule_expiry(&mut state);
         self.write_progress_later(&mut state);
         acquired

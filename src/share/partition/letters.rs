@@ -58,6 +58,7 @@ impl DeadLetters {
         let (from, last) = offsets.into_inner();
         let mut batch = BatchBuilder::new();
         let mut next = from;
+        // Each turn handles only the first record of the range `records`.
         while let Some(records) = self.next(next).filter(|records| records.first <= last) {
             let texts = self.headers(&records);
             let headers_len: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
@@ -76,16 +77,12 @@ impl DeadLetters {
                 key: name.as_bytes(),
                 value: Some(text.as_bytes()),
             });
-            let kept = original
+            let original_headers = original
                 .into_iter()
                 .flat_map(|original| &original.headers)
                 .map(|(name, bytes)| RecordHeader { key: name.as_bytes(), value: Some(bytes) });
-            batch.append_with_headers(
-                now,
-                key,
-                value,
-                headers.chain(kept).collect::<Vec<_>>().into_iter(),
-            );
+            let headers: Vec<_> = headers.chain(original_headers).collect();
+            batch.append_with_headers(now, key, value, headers.into_iter());
             next = records.first + 1;
         }
         (batch.build(), last + 1)

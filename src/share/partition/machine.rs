@@ -56,6 +56,7 @@ impl Machine {
         let mut letters = Vec::new();
         for batch in stored {
             let records = Span::new(batch.first_offset, batch.last_offset);
+            // The ranges must be in order, and must not overlap.
             if records.first < machine.next || records.is_empty() || records.last == Offset::MAX {
                 return Err(ErrorCode::UnknownServerError);
             }
@@ -70,6 +71,7 @@ impl Machine {
                 state_from_code(batch.delivery_state).ok_or(ErrorCode::UnknownServerError)?;
             let deliveries = batch.delivery_count;
             if state == State::Archiving {
+                // A former leader had not finished the dead letters. The cause is not stored, so infer it.
                 let has_reached_limit = deliveries >= settings.deliveries_max;
                 let cause =
                     if has_reached_limit { Cause::DeliveredTooOften } else { Cause::Rejected };
@@ -77,6 +79,8 @@ impl Machine {
             }
             machine.push(records, state, deliveries);
         }
+
+        // Move the start offset past the records that are done.
         machine.advance();
         Ok((machine, letters))
     }

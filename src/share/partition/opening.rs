@@ -1,6 +1,9 @@
 //! Opens a share partition: reads its state from the share coordinator, which fences the partition's earlier leaders.
 //!
 //! In a new leader epoch of the same broker, the previous share partition continues: members keep their records.
+//!
+//! A *share partition* is one partition as one share group reads it (KIP-932). Its *state epoch* rises
+//! when the group's offsets are set. Reading only a *summary* of the state fences nobody.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,11 +56,13 @@ pub(super) async fn open(
         former.end();
     }
 
-    let older = state_epoch_before_unclean_election(node, group, &replica, leader_epoch).await?;
+    // Read the state. If it covers records that the log has lost, rewind it.
+    let old_state_epoch =
+        state_epoch_before_unclean_election(node, group, &replica, leader_epoch).await?;
     let mut stored = read(node, group, &replica, leader_epoch).await?;
     let view = replica.view().await?;
     let mut to_write_again = Vec::new();
-    let is_older = older == Some(stored.state_epoch);
+    let is_older = old_state_epoch == Some(stored.state_epoch);
     if let Some(end) = find_truncation(&view, leader_epoch, &stored, is_older) {
         (stored, to_write_again) = rewind(node, group, &replica, stored, end).await?;
     }
@@ -74,6 +79,7 @@ pub(super) async fn open(
             tracing::error!(%group, partition = %replica.name, start, %batches, "the stored state of a share partition is inconsistent");
         })?;
     let progress = Stored { start: stored.start_offset, done: machine.done() };
+    // Retention may have deleted records that the group has not finished.
     machine.forget_before(view.log_start_offset());
 
     let partition = Arc::new(SharePartition {
@@ -93,16 +99,19 @@ pub(super) async fn open(
     });
 
     if stored.start_offset == UNDECIDED {
+        // Store the chosen start, so that the next leader does not choose another.
         partition.write_start();
     }
-    // The write is retried until the share coordinator has it, or accepted records would be delivered again.
+    // Write the ranges again that a rewind has dropped at the share coordinator. That is retried until
+    // it succeeds, or accepted records would be delivered again.
     partition.write(&mut partition.state.lock(), Write::without_reply(to_write_again));
     partition.queue_dead_letters(&mut partition.state.lock(), letters);
     Ok(partition)
 }
 
-/// Whether `former` may continue in this leader epoch: no other broker has taken over its state
-/// since this broker read it, and no earlier leader can still do so.
+/// Whether `former`, this broker's share partition from an earlier leader epoch, may continue in
+/// `leader_epoch`: no other broker has taken over its state since this broker read it, and no earlier
+/// leader can still do so.
 async fn may_continue(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
@@ -112,10 +121,11 @@ async fn may_continue(
         return Ok(true);
     }
 
-    let (before, next) = {
+    let (stored_before, next) = {
         let state = former.state.lock();
         (state.writes.stored, state.machine.next)
     };
+    // All records that `former` has delivered must lie within its last epoch, or before.
     let end = former.view.end_offset_for_epoch(former.last_epoch()).map(|(_, end)| end);
     if next > end.unwrap_or_else(|| former.view.offset(Watch::LogEnd)) {
         // Another leader has truncated the log, and may have written other records at those offsets.
@@ -123,15 +133,17 @@ async fn may_continue(
     }
 
     let summary = read_summary(&former.node, &former.group, &former.replica, leader_epoch).await?;
-    // Compares start offsets, allowing for a write in flight. A deleted and re-created group has another one.
-    let now = former.state.lock().writes.stored;
-    let has_same_start = (before.start..=now.start).contains(&summary.start_offset)
-        || (former.is_busy() && summary.start_offset >= before.start);
+    // The coordinator's start offset must be the one that this broker has stored, or that of a write
+    // in flight. A group that was deleted and created again has another one.
+    let stored_after = former.state.lock().writes.stored;
+    let has_same_start = (stored_before.start..=stored_after.start).contains(&summary.start_offset)
+        || (former.is_busy() && summary.start_offset >= stored_before.start);
     let is_fenced = summary.leader_epoch > former.read_in.load(Ordering::Acquire);
     if !has_same_start || is_fenced || summary.state_epoch != former.state_epoch {
         return Ok(false);
     }
 
+    // If epochs lie in between, their leaders could still read the state, so fence them.
     let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
     Ok(has_no_gap || fence_others(former, leader_epoch).await?)
 }
@@ -224,6 +236,8 @@ async fn initial_start_offset(
     until_committed_is_known(replica, leader_epoch).await?;
     let end = view.high_watermark();
     let Some(since) = since else { return Ok(end) };
+
+    // `by_duration`: search for the first record with a timestamp from `since` on.
     let search =
         first_since(&node.table, (replica, &view), since, |error| replica.search_failed(error));
     let found = Box::pin(search).await.map_err(|code| match code {

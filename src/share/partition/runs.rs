@@ -324,30 +324,33 @@ impl Runs {
     /// Panics if the runs do not fill `span`, or if an index differs from them.
     #[cfg(test)]
     pub(super) fn assert_invariants(&self, span: Span) {
+        // Build the indexes again from the runs, and compare them at the end.
         let mut next = span.first;
         let mut available = BTreeSet::new();
         let mut ending = BTreeSet::new();
         let mut complete = 0;
         let mut held: HashMap<Arc<str>, BTreeSet<Offset>> = HashMap::new();
         let mut before: Option<&Run> = None;
-        for (at, run) in self.iter() {
-            assert_eq!(at.first, next, "runs have no hole between them");
-            assert!(!at.is_empty(), "no run is empty");
+        for (records, run) in self.iter() {
+            assert_eq!(records.first, next, "runs have no hole between them");
+            assert!(!records.is_empty(), "no run is empty");
             assert!(
                 before.is_none_or(|before| !before.is_like(run)),
                 "equal neighbours are one run"
             );
+
             if run.state == State::Available {
-                available.insert(at.first);
+                available.insert(records.first);
             }
-            ending.extend(run.state.ends().map(|time| (time, at.first)));
+            ending.extend(run.state.ends().map(|time| (time, records.first)));
             if let Some(member) = run.state.holder() {
-                held.entry(member.clone()).or_default().insert(at.first);
+                held.entry(member.clone()).or_default().insert(records.first);
             }
-            complete += if run.state.is_complete() { at.len() } else { 0 };
-            next = at.last + 1;
+            complete += if run.state.is_complete() { records.len() } else { 0 };
+            next = records.last + 1;
             before = Some(run);
         }
+
         assert_eq!(next, span.last + 1, "the runs end with the last record");
         assert_eq!(
             (&available, &ending, &held, complete),

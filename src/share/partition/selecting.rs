@@ -40,7 +40,8 @@ impl Machine {
         acquisition.answer()
     }
 
-    /// Applies the retry backoff to the records that `changes` have made available again.
+    /// Delays the records that `changes` have made available again by the group's retry backoff
+    /// (`share.retry.backoff.ms`), which doubles with each delivery. Kafka has no such setting.
     pub(super) fn apply_retry_backoff(
         &mut self,
         changes: &[StateBatch],
@@ -53,6 +54,7 @@ impl Machine {
 
         for change in changes.iter().filter(|change| change.delivery_state == AVAILABLE) {
             let records = Span::new(change.first_offset, change.last_offset);
+            // Collected first, because changing a record's state splits and joins the ranges.
             let parts: Vec<_> = self
                 .runs
                 .overlapping(records)

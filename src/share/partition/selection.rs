@@ -106,6 +106,7 @@ impl Selection {
             .as_deref()
             .and_then(header)
             .and_then(|value| std::str::from_utf8(&value).ok()?.trim().parse().ok());
+
         let due = record.timestamp.saturating_add(self.delay_ms).saturating_add(shift);
         Fact {
             offset: record.offset,

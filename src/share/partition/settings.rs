@@ -106,6 +106,7 @@ impl LiveSettings {
         let has_dead_letters = node.letters.is_some() && has_queue(&image, overrides);
 
         let mut cached = self.0.lock();
+        // A change always replaces a configuration as a whole, so comparing addresses is enough.
         if let Some(cached) = cached.as_ref()
             && Arc::ptr_eq(&cached.config, &config)
             && cached.overrides.as_ref().map(Arc::as_ptr) == overrides.map(Arc::as_ptr)
@@ -119,6 +120,8 @@ impl LiveSettings {
         if let Some(overrides) = overrides {
             settings = settings.with_retry_backoff(overrides);
         }
+
+        // The group's delays, ordering and filter, if it has any.
         let selection =
             overrides.and_then(|overrides| Selection::from_group_config(overrides)).map(Arc::new);
         settings.has_selection = selection.is_some();

@@ -92,6 +92,7 @@ impl SharePartition {
         if !changes.is_empty() {
             let (reply, receiver) = oneshot::channel();
             self.write(state, Write { changes, reply: Some(reply) });
+            // A deliberate bug, which the simulator must find, answers before the change is stored.
             if !faults::is_planted("accepted-before-stored") {
                 result = Some(receiver);
             }
@@ -181,8 +182,10 @@ impl SharePartition {
         }
     }
 
-    /// Takes all waiting and missed changes, and builds one request of them. Also returns the
-    /// writes that it covers, and the progress that it stores. `None` ends the writer task.
+    /// Builds one request of all changes that wait, and of those that an earlier request has failed to
+    /// store (`missed`). Also returns the writes that it covers, and the progress that it stores.
+    ///
+    /// Returns `None` if nothing waits, and notes that the writer task ends.
     pub(super) fn next_request(&self) -> Option<(WriteShareGroupStateRequest, Vec<Write>, Stored)> {
         let mut state = self.state.lock();
         let SharedState { machine, writes: queue, .. } = &mut *state;
@@ -192,6 +195,7 @@ impl SharePartition {
             return None;
         }
 
+        // The missed changes are older, so they come first. Those before the start no longer matter.
         let missed = std::mem::take(&mut queue.missed)
             .into_iter()
             .filter(|change| change.last_offset >= machine.start)
@@ -240,6 +244,7 @@ impl SharePartition {
         let mut replies = Vec::new();
         for Write { mut changes, reply } in writes {
             match (reply, result) {
+                // A member's acknowledgement.
                 (Some(reply), _) => {
                     let letters = state.machine.stored(&changes, result.is_ok());
                     if result.is_ok() {
@@ -252,6 +257,7 @@ impl SharePartition {
                     self.queue_dead_letters(&mut state, letters);
                     replies.push(reply);
                 }
+                // Other changes, such as expired locks, have happened already, and cannot be rolled back.
                 (None, Err(_)) => state.writes.missed.append(&mut changes),
                 (None, Ok(())) => {}
             }
@@ -267,6 +273,7 @@ impl SharePartition {
         drop(state);
 
         if ends_share_partition(code) {
+            // The state belongs to another leader, or is gone.
             self.end();
         }
         for reply in replies {
