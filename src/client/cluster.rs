@@ -230,6 +230,7 @@ impl Cluster {
     /// Returns a connection to any node: an open one if there is any, or else a new one to a known
     /// node or a bootstrap server. Retries until the deadline.
     pub async fn any(&mut self) -> Result<Arc<Connection>, ClientError> {
+        // The caller has fixed the node, with `ask_only`.
         if let Some(address) = self.only.clone() {
             return self.connect(&address).await;
         }
@@ -242,12 +243,15 @@ impl Cluster {
                 return Ok(Arc::clone(open));
             }
 
+            // A bootstrap server may be a known node too, and is tried only once.
             let mut seen = HashSet::new();
             addresses.retain(|address| seen.insert(address.clone()));
             match self.connect_first(addresses).await {
-                // After a single attempt the caller reports the error, and may try again for days.
+                // A zero deadline means a single attempt. Nothing is logged then, because the caller
+                // reports the error itself, and may try again for days.
                 Err(error) if !is_final(&error) && self.deadline.is_zero() => {}
                 Err(error) if !is_final(&error) => tracing::warn!(%error, "no node answers"),
+                // Success, or a refused login or certificate, which a retry would not change.
                 outcome => return outcome,
             }
             if !pause.again().await {
@@ -270,12 +274,14 @@ impl Cluster {
         loop {
             if let Some(address) = waiting.next() {
                 self.connections.remove(address);
-                running.push((address, Box::pin(Connection::open(address, self.settings.clone()))));
+                let attempt = Box::pin(Connection::open(address, self.settings.clone()));
+                running.push((address, attempt));
             }
             if running.is_empty() {
                 return Err(last_error);
             }
 
+            // Wait for any running attempt. If none ends in time, the loop starts a further one.
             let next_result = poll_fn(|cx| {
                 for (index, (_, attempt)) in running.iter_mut().enumerate() {
                     if let Poll::Ready(opened) = attempt.as_mut().poll(cx) {
@@ -306,8 +312,9 @@ impl Cluster {
         self.connect(&address).await
     }
 
-    /// Sends a request to these nodes of the latest metadata, all at once. Each has `limit` to connect and to answer.
-    /// The connections to those that fail are closed, so that later requests go to the others.
+    /// Sends a request to the nodes `ids` of the latest metadata, all at once, and returns each node's
+    /// result. Each has the time `limit` to connect and to answer. The connections to those that fail are
+    /// closed, so that later requests go to the others.
     pub async fn ask_each<R: Request>(
         &mut self,
         ids: &[NodeId],
@@ -316,6 +323,7 @@ impl Cluster {
     ) -> Vec<(NodeId, Result<R::Response, ClientError>)> {
         let asking = ids.iter().map(|id| {
             let address = self.nodes.get(id).map(Node::address).unwrap_or_default();
+            // Take the connection out of the pool. It is put back only after a response.
             let open = self
                 .connections
                 .remove(&address)
@@ -333,12 +341,14 @@ impl Cluster {
         let outcomes = together(asking).await;
         let mut answers = Vec::new();
         for (id, outcome) in ids.iter().zip(outcomes) {
-            let timed_out =
-                |_| Err(ClientError::Timeout(format!("no answer in {} s", limit.as_secs())));
-            let answer = outcome.unwrap_or_else(timed_out).map(|(answer, address, connection)| {
-                self.connections.insert(address, connection);
-                answer
-            });
+            let answer = match outcome {
+                Ok(Ok((answer, address, connection))) => {
+                    self.connections.insert(address, connection);
+                    Ok(answer)
+                }
+                Ok(Err(error)) => Err(error),
+                Err(_) => Err(ClientError::Timeout(format!("no answer in {} s", limit.as_secs()))),
+            };
             answers.push((*id, answer));
         }
         answers
@@ -487,8 +497,8 @@ impl Cluster {
             for partition in &topic.partitions {
                 let key = TopicPartition::new(name.clone(), partition.partition_index);
                 if is_same_topic && (0..self.leader_epoch(&key)).contains(&partition.leader_epoch) {
-                    // Ignore an older epoch's leader, named by a broker with stale metadata: it may lack records that
-                    // were already read.
+                    // A broker with stale metadata names the leader of an older epoch, which may lack
+                    // records that were already read. Keep the known leader, or else note none (-1).
                     self.leaders.entry(key).or_insert(-1);
                     continue;
                 }

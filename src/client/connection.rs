@@ -165,6 +165,8 @@ impl Connection {
                 .await
                 .map_err(|_| timed_out())?
                 .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+
+        // `used_up_at` is when the connection should be replaced, because its login will expire.
         let protected = settings.route.security.protect(stream, address, &settings.client_id);
         let (stream, used_up_at) = timeout(wait, protected).await.map_err(|_| timed_out())??;
 
@@ -176,11 +178,11 @@ impl Connection {
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         // The extra capacity is for requests that are sent without a permit.
         let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
-        let tasks: [Boxed<'static, ()>; 2] = [
+        let futures: [Boxed<'static, ()>; 2] = [
             Box::pin(write_frames(write, frames, Arc::clone(&waiting), counter.clone())),
             Box::pin(read_frames(read, Arc::clone(&waiting), counter.clone())),
         ];
-        let tasks = tasks.map(if settings.is_local { spawn_local } else { tokio::spawn });
+        let tasks = futures.map(if settings.is_local { spawn_local } else { tokio::spawn });
 
         let permits = Arc::new(Semaphore::new(settings.in_flight_max.max(1)));
         let mut connection = Self {
@@ -199,9 +201,11 @@ impl Connection {
         };
 
         connection.versions = connection.ask_versions().await?;
+        // A broker that connects on behalf of a client first says whose rights the connection has.
         if let Some(envelope) = &connection.settings.acts_for {
             ClientError::check(connection.send(&**envelope, 0).await?.error_code, None)?;
         }
+        // Tell the transport that the node at this address works.
         attempt.answered();
         Ok(connection)
     }
@@ -334,6 +338,7 @@ impl Connection {
             None => return Err(closed().into()),
         };
 
+        // The queue is full or the writing task has ended, so no response will come.
         if self.outgoing.try_send(Outgoing { frame, written: None }).is_err() {
             if let Some(waiting) = self.waiting.lock().as_mut() {
                 waiting.remove(&correlation_id);
@@ -466,6 +471,7 @@ async fn read_frames(read: ReadHalf, waiting: Waiting, counter: TrafficCounter) 
     // The last large response. Its buffer can be reused once the caller has dropped it.
     let mut large = None::<Bytes>;
     loop {
+        // Free that buffer if the connection stays idle.
         if large.is_some() && timeout(LARGE_BUFFER_LIFETIME, read.fill_buf()).await.is_err() {
             large = None;
         }
@@ -480,6 +486,7 @@ async fn read_frames(read: ReadHalf, waiting: Waiting, counter: TrafficCounter) 
             break;
         };
         let reply = waiting.lock().as_mut().and_then(|waiting| waiting.remove(&correlation_id));
+        // Nobody waits for a response that has timed out or was abandoned, so it is dropped.
         if let Some(reply) = reply {
             let _ = reply.send(frame);
         }
@@ -487,7 +494,8 @@ async fn read_frames(read: ReadHalf, waiting: Waiting, counter: TrafficCounter) 
     end(&waiting, &counter);
 }
 
-/// Reads one response. A large one goes into `spare`, if that has room.
+/// Reads one response, without its length prefix. `spare` is the buffer of an earlier large response,
+/// which is reused if this one is large too and fits.
 pub(super) async fn read_frame(
     read: &mut (impl AsyncRead + Unpin),
     spare: Option<BytesMut>,
@@ -503,6 +511,7 @@ pub(super) async fn read_frame(
         Some(spare) if LARGE_BYTES.contains(&size) && spare.capacity() >= size => spare,
         // Untouched pages cost no memory. The extra capacity lets the next response fit too.
         _ if LARGE_BYTES.contains(&size) => BytesMut::with_capacity(size + size / 2),
+        // A huge length is not trusted: the buffer grows only as the bytes arrive.
         _ => BytesMut::with_capacity(size.min(LARGE_BYTES.end)),
     };
 

@@ -1,4 +1,6 @@
-//! Reads the history of a cluster ([`vltava_protocol::events`]). Each broker has all of it, so one is usually enough.
+//! Reads the history of a cluster ([`vltava_protocol::events`]): the events that Vltava records, such
+//! as elections, rebalances and changes of settings. Each broker has all of it, so one is usually
+//! enough.
 
 use std::time::Duration;
 
@@ -17,16 +19,19 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Reads the events that match `question` and that this user may see. It asks one broker, and the
 /// others only if that one's history may be incomplete. Fails if no broker has a history.
 pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, ClientError> {
+    // The question travels in a tagged field of DescribeLogDirs, which Kafka's brokers ignore.
     let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     request.unknown_tags.push(tag::EVENTS, encode(question).as_bytes());
 
     let mut brokers = cluster.node_ids().await?;
+    // Prefer a broker to which there is a connection already.
     brokers.sort_by_key(|id| !cluster.is_connected(*id));
     let why = "no broker keeps a history: that needs Vltava 0.4.0 or later";
     let mut failure = ClientError::Protocol(why.to_owned());
     let mut answers = Vec::<Answer>::new();
 
-    // A broker that is cut off from the controller lacks the latest events, and one with a damaged file earlier ones.
+    // Ask the first broker, and the others only if its answer is incomplete. A broker that is cut off
+    // from the controller lacks the latest events, and one with a damaged file has a gap.
     let (first, others) = brokers.split_at(brokers.len().min(1));
     for ids in [first, others] {
         for (_, response) in cluster.ask_each(ids, &request, ANSWER_MAX).await {
@@ -35,10 +40,12 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
                 Ok(Some(Err(why))) => {
                     failure = ClientError::Protocol(format!("the history is unreadable: {why}"))
                 }
+                // This broker keeps no history.
                 Ok(None) => {}
                 Err(error) => failure = error,
             }
         }
+
         let has_gap = |answer: &Answer| answer.events.iter().any(|event| event.kind == Kind::Gap);
         if answers.iter().any(|answer| answer.is_current && !has_gap(answer)) {
             break;

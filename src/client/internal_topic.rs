@@ -28,15 +28,16 @@ pub enum Read {
     OutOfRange(Offset),
 }
 
-/// Reads partitions from their offsets on: up to `partition_bytes` of each, and `max_bytes` of all.
-/// The leader waits up to `max_wait_ms` for records. For an offset that is out of range, the
-/// partition's log start offset is looked up.
+/// Reads the `wanted` partitions from their offsets on. `bytes_limits` has the most bytes of each
+/// partition, and of all together. The leader waits up to `max_wait_ms` for records. For an offset
+/// that is out of range, the partition's log start offset is looked up.
 pub async fn read(
     leader: &impl Broker,
     wanted: &[(Target<'_>, Offset)],
-    (partition_bytes, max_bytes): (i32, i32),
+    bytes_limits: (i32, i32),
     max_wait_ms: i32,
 ) -> Results<Read> {
+    let (partition_bytes, max_bytes) = bytes_limits;
     let partitions =
         wanted.iter().map(|(target, offset)| target.read_from(*offset, partition_bytes));
     let request =
@@ -44,6 +45,7 @@ pub async fn read(
     let partitions = match fetch::send(leader, &request).await {
         Ok(partitions) => partitions,
         Err(error) => {
+            // The whole request has failed, so every partition gets its error.
             return wanted
                 .iter()
                 .map(|(target, _)| (target.partition, Err(error.clone())))

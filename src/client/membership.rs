@@ -94,6 +94,7 @@ impl Report {
             }),
             name => STAGES.into_iter().find(|(known, _)| *known == name)?.1,
         };
+
         Some(Self {
             stage,
             has_leader: value("leader")?.parse().ok()?,
@@ -118,6 +119,7 @@ pub struct Answer {
 /// Asks a node about its membership. `address` is that of one of its listeners, of the given
 /// `kind`.
 pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answer, ClientError> {
+    // In DescribeCluster, 1 asks for the brokers and 2 for the controllers.
     let endpoint_type = if kind == ListenerKind::Controller { 2 } else { 1 };
     let mut request = DescribeClusterRequest { endpoint_type, ..Default::default() };
     request.unknown_tags.push(tag::MEMBERSHIP, &[]);
@@ -126,6 +128,7 @@ pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answe
 
     let report = match response.unknown_tags.get(tag::MEMBERSHIP) {
         Some(bytes) => Report::decode(bytes),
+        // A node of Kafka, which counts as serving.
         None => Some(Report { has_leader: response.controller_id >= 0, ..Report::default() }),
     };
 

@@ -153,6 +153,8 @@ async fn fetch_committed(
             offsets.insert(key, committed?);
         }
     }
+
+    // The offset -1 means that none is committed.
     offsets.retain(|_, committed| committed.offset >= 0);
     Ok(offsets)
 }
@@ -263,19 +265,21 @@ pub async fn commit_with_metadata(
         .await
 }
 
-/// Makes one attempt to commit the `positions` for a group, each with its `metadata` if there is
-/// any. The request carries `unknown_tags`. Returns the error of the first rejected partition.
+/// Makes one attempt to commit offsets for a group. `offsets` has the positions, and the commit
+/// metadata of those partitions that have any. The request carries `unknown_tags`. Returns the error
+/// of the first rejected partition.
 pub async fn commit_once(
     cluster: &mut Cluster,
     group: &str,
     committer: &Committer,
-    (positions, metadata): (&Positions, &BTreeMap<TopicPartition, String>),
+    offsets: (&Positions, &BTreeMap<TopicPartition, String>),
     unknown_tags: UnknownTags,
 ) -> Result<(), ClientError> {
     use vltava_protocol::wire::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     };
 
+    let (positions, metadata) = offsets;
     let connection = cluster.group_coordinator(group).await?;
     let version = connection.version_up_to::<OffsetCommitRequest>(NAMED_VERSION_MAX)?;
     let partitions = positions.iter().map(|(key, &(committed_offset, committed_leader_epoch))| {

@@ -118,7 +118,10 @@ pub async fn of_brokers(
     Ok(problems)
 }
 
-/// Like [`of_brokers`], for the given `brokers`. The result also lists the services that work.
+/// Asks `brokers` for their problems, and for the state of the external services that they depend on,
+/// including those that work. A broker that does not answer is a problem too.
+///
+/// Given `partitions`, a full log directory counts only if it has one of them.
 pub async fn with_services(
     cluster: &mut Cluster,
     brokers: &[NodeId],
@@ -134,6 +137,7 @@ pub async fn with_services(
             answer.and_then(|answer| ClientError::check(answer.error_code, None).map(|()| answer));
         match answer {
             Ok(answer) => problems.extend(in_answer(node, &answer, is_for_all)),
+            // A user who may not describe the cluster learns nothing, which is no problem of the broker.
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {}
             Err(error) => {
                 let text = format!("does not answer here, so its disks are unknown: {error}");

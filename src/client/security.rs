@@ -109,6 +109,7 @@ impl Security {
         if let Some(tls) = tls {
             let name = tls.server_name(host).map_err(ClientError::Tls)?;
             stream = stream.connect_tls(tls.config(), name).await.map_err(|error| {
+                // A failure of TLS itself, unlike one of the network, is not worth a retry.
                 if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
                     ClientError::Tls(tls::explain(&error))
                 } else {
@@ -119,9 +120,9 @@ impl Security {
 
         let mut used_up_at = None;
         if let Some(login) = login {
-            let session_ms = FirstRequests { stream: &mut stream, client_id, next_id: 0 }
-                .log_in(login, host)
-                .await?;
+            let mut requests = FirstRequests { stream: &mut stream, client_id, next_id: 0 };
+            let session_ms = requests.log_in(login, host).await?;
+            // A lifetime of 0 means that the session does not expire.
             let session =
                 u64::try_from(session_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
             used_up_at =
@@ -152,7 +153,8 @@ impl FirstRequests<'_> {
         Ok(exchange::decode::<R>(answer, version)?)
     }
 
-    /// Runs the SASL login. Returns the session's lifetime in ms; 0 if it does not expire.
+    /// Logs in with SASL: names the mechanism in SaslHandshake, and then exchanges its messages in
+    /// SaslAuthenticate. Returns the session's lifetime in ms, which is 0 if it does not expire.
     async fn log_in(&mut self, login: &Login, host: &str) -> Result<i64, ClientError> {
         let refused = ClientError::Login;
         let mut exchange = login.begin(host).await.map_err(refused)?;

@@ -1,4 +1,6 @@
 //! The Iceberg tables of a cluster, each with the report of its writer.
+//!
+//! Vltava can write a topic as an Apache Iceberg table. One broker at a time is the table's *writer*.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,9 +18,11 @@ use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 /// The time that each broker has to accept a connection and a login, and to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Lists the tables of the cluster, by asking all brokers. A table for which no broker reports as
-/// its writer gets that as a problem.
+/// Lists the tables of the cluster, by asking all brokers. A table that should be written, and for
+/// which no broker reports as the writer, gets a problem that says so. Fails if no broker reports any
+/// list.
 pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
+    // The question travels in a tagged field of DescribeLogDirs, which Kafka's brokers ignore.
     let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     request.unknown_tags.push(tag::TABLES, &[]);
     let brokers = cluster.node_ids().await?;

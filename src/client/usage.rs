@@ -70,7 +70,7 @@ pub struct Usage {
 impl Usage {
     /// The usage as JSON, for programs and the console.
     pub fn json(&self) -> Value {
-        let clients = self.clients.iter().map(|(identity, rates)| {
+        let rows = self.clients.iter().map(|(identity, rates)| {
             let mut row = json!(identity);
             row["connections"] = json!(rates.connections);
             row["requestsPerSecond"] = json!(rates.requests.round());
@@ -83,7 +83,7 @@ impl Usage {
             row["lastSentOn"] = json!(rates.sent_on);
             row
         });
-        let clients: Vec<_> = clients.collect();
+        let clients: Vec<_> = rows.collect();
         json!({"clients": clients, "since": self.since, "unknownBrokers": self.unknown})
     }
 }
@@ -106,6 +106,7 @@ pub async fn watch(
         }
     }
 
+    // A report has running totals, so a rate is the difference between two of them.
     let first = ask(cluster, &brokers, &question, &mut usage).await?;
     tokio::time::sleep(time).await;
     let answering = Vec::from_iter(first.keys().copied());
@@ -116,14 +117,16 @@ pub async fn watch(
         let seconds = (report.taken_ms - earlier.taken_ms).max(1) as f64 / 1e3;
         let before =
             BTreeMap::from_iter(earlier.clients.iter().map(|client| (&client.identity, client)));
+        // A client that is missing in the first report has begun at zero.
         let unseen = Client::default();
-        for now in &report.clients {
-            let before = before.get(&now.identity).copied().unwrap_or(&unseen);
-            clients.entry(now.identity.clone()).or_default().add(now, before, seconds);
+        for client in &report.clients {
+            let before = before.get(&client.identity).copied().unwrap_or(&unseen);
+            clients.entry(client.identity.clone()).or_default().add(client, before, seconds);
         }
         usage.since = usage.since.max(report.since);
     }
 
+    // `sent_on` marks a client that was redirected to another cluster.
     clients.retain(|_, rates| {
         question.topic.is_some()
             || rates.connections > 0
@@ -143,6 +146,7 @@ async fn ask(
     question: &Question,
     usage: &mut Usage,
 ) -> Result<BTreeMap<NodeId, Report>, ClientError> {
+    // The question travels in a tagged field of DescribeLogDirs, which Kafka's brokers ignore.
     let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     request.unknown_tags.push(tag::CLIENTS, encode(question).as_bytes());
 

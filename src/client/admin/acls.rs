@@ -75,7 +75,10 @@ pub async fn has_policy(cluster: &mut Cluster) -> Result<bool, ClientError> {
         .is_some_and(|class| class.ends_with(".OpaAuthorizer")))
 }
 
-/// Whether the cluster confirms that this user has the right to all these masked tags of a topic.
+/// Whether this user may see the fields that `topic` masks (hides) under all of `tags`.
+///
+/// The right to a tag is the right to read a topic with a special name. So this asks Metadata for the
+/// user's authorized operations on those names.
 pub async fn may_see_tags(
     cluster: &mut Cluster,
     topic: &str,
@@ -90,12 +93,14 @@ pub async fn may_see_tags(
         })
         .collect();
     let count = tags.len();
+
     let request = MetadataRequest {
         topics: Some(tags),
         allow_auto_topic_creation: false,
         include_topic_authorized_operations: true,
         ..Default::default()
     };
+
     let answer = cluster.ask(&request).await?;
     let readable = answer.topics.iter().filter(|tag| tag.topic_authorized_operations & READ != 0);
     Ok(readable.count() == count)

@@ -178,20 +178,16 @@ pub async fn describe_consumer(
     let response = cluster.connect(&coordinator.address()).await?.ask(&request).await?;
     let group = only_group(response.checked()?.groups)?;
 
-    let read = |sent: consumer_group_describe::Assignment| {
-        assignment(
-            sent.topic_partitions.into_iter().map(|topic| (topic.topic_name, topic.partitions)),
-        )
-    };
     let members = group.members.into_iter().map(|member| Member {
         id: member.member_id,
         instance_id: member.instance_id,
         client_id: member.client_id,
         host: member.client_host,
+        // 0 stands for the classic protocol.
         is_classic: member.member_type == 0,
-        assignment: read(member.assignment),
+        assignment: read_assignment(member.assignment),
         epoch: Some(member.member_epoch),
-        target: Some(read(member.target_assignment)),
+        target: Some(read_assignment(member.target_assignment)),
     });
 
     let name = group.group_id;
@@ -199,6 +195,10 @@ pub async fn describe_consumer(
     let assignor = group.assignor_name;
     let epochs = Some((group.group_epoch, group.assignment_epoch));
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs })
+}
+
+fn read_assignment(sent: consumer_group_describe::Assignment) -> Assignment {
+    assignment(sent.topic_partitions.into_iter().map(|topic| (topic.topic_name, topic.partitions)))
 }
 
 /// Describes a classic or a consumer group. The error for a group that does not exist is GROUP_ID_NOT_FOUND.
@@ -224,9 +224,11 @@ async fn describe_once(cluster: &mut Cluster, name: &str) -> Result<Group, Clien
 
     let missing = |message| Err(ClientError::api(ErrorCode::GroupIdNotFound.code(), message));
     match describe_classic(cluster, node, name).await {
+        // Prefer the message of ConsumerGroupDescribe.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && why.is_some() => {
             missing(why)
         }
+        // Before version 6, DescribeGroups reports a missing group as dead.
         Ok(group) if group.state == "Dead" => missing(Some(format!("Group {name} not found."))),
         described => described,
     }

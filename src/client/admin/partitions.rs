@@ -91,7 +91,8 @@ pub async fn reassign(
     Ok(refused)
 }
 
-/// Holds elections in these partitions, or in all. Returns the outcome of each.
+/// Holds leader elections in `partitions`, or in all partitions for `None`. Returns the outcome for
+/// each partition.
 pub async fn elect(
     cluster: &mut Cluster,
     kind: Election,

@@ -29,11 +29,15 @@ pub async fn names(cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         .collect())
 }
 
-/// The metadata of all topics, for a check that must not miss any. A user who may describe the
-/// cluster also gets the topics that ACLs hide, each with its error: see [`is_hidden`].
+/// Fetches the metadata of all topics, for a check that must not miss any.
+///
+/// Metadata normally leaves out the topics that the user may not describe. Here these *hidden* topics
+/// are listed too, each with an authorization error ([`is_hidden`]), provided that the user may
+/// describe the cluster.
 pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientError> {
     let mut request =
         MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+    // Vltava lists them if this tagged field is present, and confirms that with the same field.
     request.unknown_tags.push(tag::HIDDEN_TOPICS, &[]);
     let mut answer = cluster.ask_metadata(&request).await?;
     if answer.unknown_tags.get(tag::HIDDEN_TOPICS).is_some() {
@@ -50,6 +54,7 @@ pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientErro
     }
 
     if !others.is_empty() {
+        // Keep only those that are refused. The others were created or deleted in the meantime.
         let others = cluster.metadata(Some(&Vec::from_iter(others)), false).await?.topics;
         answer.topics.extend(others.into_iter().filter(is_hidden));
     }

@@ -27,7 +27,8 @@ pub fn producers_request(partitions: &[TopicPartition]) -> DescribeProducersRequ
     DescribeProducersRequest { topics: topics.collect(), ..Default::default() }
 }
 
-/// The transactions of these producers, each with its coordinator. Those that the user may not describe are missing.
+/// Finds the transactions of these producer ids, by asking every broker. Returns each with the id of
+/// its coordinator, by producer id. Those that the user may not describe are missing.
 pub async fn of_producers(
     cluster: &mut Cluster,
     producer_id_filters: Vec<i64>,
@@ -46,8 +47,8 @@ pub async fn of_producers(
 
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
         for state in cluster.node(id).await?.ask(&request).await?.transaction_states {
-            // Only an id that is gone is skipped. If the transaction of a moving coordinator were
-            // left out, it would seem to hang.
+            // Only a transactional id that has expired since the listing is skipped. Any other error
+            // fails the call: a transaction that is left out would seem to be hanging.
             if state.error_code != ErrorCode::TransactionalIdNotFound.code() {
                 ClientError::check(state.error_code, None)?;
                 transactions.insert(state.producer_id, (id, state));

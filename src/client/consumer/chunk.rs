@@ -57,14 +57,10 @@ impl Chunk {
         last.map_or(-1, |header| header.partition_leader_epoch)
     }
 
-    /// The offset ranges that have records, in order. Only batches with offset gaps are decompressed.
+    /// The ranges of offsets that have records, in order, as first and last offset. Control records do
+    /// not count. Only batches with gaps, as compaction leaves them, are decompressed.
     pub fn filled(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
-        let mut ranges: Vec<(Offset, Offset)> = Vec::new();
-        let mut add = |first: Offset, last: Offset| match ranges.last_mut() {
-            Some(previous) if previous.1.checked_add(1) == Some(first) => previous.1 = last,
-            _ => ranges.push((first, last)),
-        };
-
+        let mut ranges = Vec::new();
         for batch in split(&self.bytes) {
             let batch = batch.map_err(invalid_records)?;
             let header = batch.header();
@@ -72,12 +68,12 @@ impl Chunk {
                 continue;
             }
             if i64::from(header.records_count) == i64::from(header.last_offset_delta) + 1 {
-                add(header.base_offset, header.last_offset());
+                add_range(&mut ranges, header.base_offset, header.last_offset());
                 continue;
             }
             for record in batch.payload(UNPACKED_BYTES_MAX).map_err(invalid_records)?.records() {
                 let offset = record.map_err(invalid_records)?.offset;
-                add(offset, offset);
+                add_range(&mut ranges, offset, offset);
             }
         }
         Ok(ranges)
@@ -93,7 +89,9 @@ impl Chunk {
         self.records_within(UNPACKED_BYTES_MAX, visit)
     }
 
-    /// Like [`Chunk::records`], but a batch that decompresses to more than `bytes_max` is an error.
+    /// Calls `visit` with each record from the chunk's position on, and with its batch header, until it
+    /// breaks. Control records and aborted transactions are skipped. Returns the offset at which to
+    /// continue. A batch that decompresses to more than `bytes_max` is an error.
     pub fn records_within(
         &self,
         bytes_max: usize,
@@ -153,6 +151,16 @@ impl Chunk {
             next = next.max(header.next_offset());
         }
         Ok(next)
+    }
+}
+
+/// Appends the offsets from `first` to `last` to `ranges`, and joins them with an adjacent range.
+fn add_range(ranges: &mut Vec<(Offset, Offset)>, first: Offset, last: Offset) {
+    match ranges.last_mut() {
+        Some((_, previous_last)) if previous_last.checked_add(1) == Some(first) => {
+            *previous_last = last
+        }
+        _ => ranges.push((first, last)),
     }
 }
 

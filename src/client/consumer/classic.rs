@@ -28,6 +28,8 @@ use vltava_protocol::wire::stored::consumer_protocol::{
 
 /// The time added to the rebalance timeout when waiting for a response that depends on the other members.
 const REBALANCE_MARGIN: Duration = Duration::from_secs(5);
+/// The version in which subscriptions and assignments are encoded.
+const CONSUMER_PROTOCOL_VERSION: i16 = 3;
 
 /// A consumer's membership in a classic group.
 pub(super) struct ClassicMember {
@@ -140,7 +142,7 @@ impl ClassicMember {
     ) -> Result<JoinGroupResponse, ClientError> {
         let subscription =
             ConsumerProtocolSubscription { topics: self.topics.clone(), ..Default::default() };
-        let metadata = subscription.encode_versioned(3)?;
+        let metadata = subscription.encode_versioned(CONSUMER_PROTOCOL_VERSION)?;
         let protocols = self.assignors.iter().map(|assignor| JoinGroupRequestProtocol {
             name: assignor.name().to_owned(),
             metadata: metadata.clone(),
@@ -178,7 +180,8 @@ impl ClassicMember {
         Duration::from_millis(timeout_ms) + REBALANCE_MARGIN
     }
 
-    /// Sends the leader's assignments, and returns the partitions of this member.
+    /// Sends SyncGroup, and returns the partitions of this member. `assignments` are those of all members
+    /// if this member leads, and otherwise empty.
     async fn sync_group(
         &self,
         connection: &Connection,
@@ -199,6 +202,7 @@ impl ClassicMember {
         let version = connection.version_of::<SyncGroupRequest>()?;
         let synced = connection.send_within(&request, version, self.rebalance_wait()).await?;
         ClientError::check(synced.error_code, None)?;
+        // The leader has left this member out.
         if synced.assignment.is_empty() {
             return Ok(Vec::new());
         }
@@ -310,6 +314,7 @@ impl ClassicMember {
             ..Default::default()
         };
 
+        // Failures are ignored: the coordinator removes the member when its session ends.
         let Ok(connection) = cluster.group_coordinator(&self.group).await else { return };
         let Ok(version) = connection.version_of::<LeaveGroupRequest>() else { return };
         let mut request = LeaveGroupRequest { group_id: self.group.clone(), ..Default::default() };
@@ -331,6 +336,7 @@ impl ClassicMember {
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let mut subscriptions = BTreeMap::new();
+        // The partitions that each member says that it still owns.
         let mut owned = Vec::new();
         for member in &joined.members {
             let (subscription, _) =
@@ -352,6 +358,7 @@ impl ClassicMember {
             .find(|assignor| joined.protocol_name.as_deref() == Some(assignor.name()))
             .unwrap_or(Assignor::Range);
         let mut assigned = assignor.assign(&subscriptions, &counts);
+        // In a cooperative rebalance, a partition gets a new owner only after the old one has given it up.
         if assignor == Assignor::CooperativeSticky {
             for (owner, topic) in owned {
                 super::assignors::withhold(&mut assigned, &owner, &topic.topic, &topic.partitions);
@@ -372,10 +379,9 @@ impl ClassicMember {
                 assigned_partitions: assigned_partitions.collect(),
                 ..Default::default()
             };
-            let assignment = assignment.encode_versioned(3)?;
             assignments.push(SyncGroupRequestAssignment {
                 member_id: name.member_id,
-                assignment,
+                assignment: assignment.encode_versioned(CONSUMER_PROTOCOL_VERSION)?,
                 ..Default::default()
             });
         }

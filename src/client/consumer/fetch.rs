@@ -22,7 +22,8 @@ const LAST_EPOCH_VERSION_MIN: i16 = 12;
 pub(super) type Fetched = (NodeId, Result<FetchResponse, ClientError>);
 
 impl Consumer {
-    /// Fetches from every leader without a fetch under way, unless enough is buffered.
+    /// Starts a fetch at each leader that has none under way, for all its partitions whose offset is
+    /// known. Does nothing while enough records are buffered, or before partitions are assigned.
     pub(super) async fn start_fetches(&mut self) -> Result<(), ConsumerError> {
         if self.buffered_bytes >= self.settings.buffered_bytes_max || !self.assigned {
             return Ok(());
@@ -110,29 +111,38 @@ impl Consumer {
     /// of range.
     fn buffer_partition(
         &mut self,
-        place: TopicPartition,
+        topic_partition: TopicPartition,
         offset: Offset,
         partition: PartitionData,
     ) -> Result<(), ConsumerError> {
         if partition.error_code == ErrorCode::OffsetOutOfRange.code() {
-            let why = format!("Offset {offset} is out of range in {place}");
+            let why = format!("Offset {offset} is out of range in {topic_partition}");
+            // Fails if `auto.offset.reset` is `none`.
             self.require_reset(ConsumerError::OutOfRange(why))?;
-            let reset = Position::Time(self.reset_timestamp(&place)?);
-            self.seek(place, reset);
+            let reset = Position::Time(self.reset_timestamp(&topic_partition)?);
+            self.seek(topic_partition, reset);
             return Ok(());
         }
 
         if let Err(error) = ClientError::check(partition.error_code, None) {
-            return self.skip_until_refresh([&place], error);
-        }
-        let diverging = &partition.diverging_epoch;
-        if diverging.end_offset >= 0 {
-            return self.follow_truncation(place, offset, diverging.end_offset, diverging.epoch);
+            return self.skip_until_refresh([&topic_partition], error);
         }
 
+        // The leader's log has other records from some offset on than those already read (KIP-320).
+        let diverging = &partition.diverging_epoch;
+        if diverging.end_offset >= 0 {
+            return self.follow_truncation(
+                topic_partition,
+                offset,
+                diverging.end_offset,
+                diverging.epoch,
+            );
+        }
+
+        // Only with `read_committed` are the records of aborted transactions skipped.
         let aborted = partition.aborted_transactions.unwrap_or_default();
         let aborted = self.settings.committed_only.then_some(aborted);
-        let chunk = Chunk::new(place, offset, partition.records.unwrap_or_default());
+        let chunk = Chunk::new(topic_partition, offset, partition.records.unwrap_or_default());
         let end = chunk.end()?;
         if end > offset {
             self.positions.insert(chunk.place.clone(), Position::At(end, chunk.epoch_before(end)));

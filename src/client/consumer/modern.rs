@@ -201,6 +201,7 @@ impl ModernMember {
         cluster: &mut Cluster,
     ) -> Result<Vec<TopicPartition>, ClientError> {
         let target = self.target.clone().unwrap_or_default();
+        // Assignments have only topic ids. Fetch the metadata if one of them is not known yet.
         let is_known = |id: &Uuid, cluster: &Cluster| {
             self.topics.iter().any(|topic| cluster.topic_id(topic) == Some(*id))
         };

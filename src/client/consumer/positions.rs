@@ -67,7 +67,8 @@ impl Consumer {
     }
 
     /// Looks up the offset of each position that has none yet: first the group's committed offsets,
-    /// then the timestamps. A partition whose leader fails for a moment stays unresolved.
+    /// then the timestamps. A partition whose leader fails for a moment stays unresolved, and is tried
+    /// again after the next metadata refresh.
     pub(super) async fn find_positions(&mut self) -> Result<(), ConsumerError> {
         self.find_committed().await?;
 
@@ -81,6 +82,7 @@ impl Consumer {
             }
         }
 
+        // 1 is `read_committed` on the wire.
         let isolation = i8::from(self.settings.committed_only);
         for times in times_by_leader.into_values() {
             let offsets = match list_offsets(&mut self.cluster, &times, isolation).await {
@@ -92,7 +94,7 @@ impl Consumer {
             };
             for (partition, offset) in offsets {
                 match offset {
-                    // No record is as recent as the requested timestamp: start at the end of the log.
+                    // A negative offset: no record is as recent as the timestamp, so start at the log's end.
                     Ok(..0) => self.seek(partition, Position::Time(LATEST)),
                     Ok(offset) => self.seek(partition, Position::At(offset, -1)),
                     Err(error) => self.skip_until_refresh([&partition], error)?,
@@ -116,6 +118,7 @@ impl Consumer {
         }
 
         let committed_offsets = match &self.settings.group {
+            // This fails with a retriable error while a transaction is about to change an offset.
             Some(group) => stable_committed(&mut self.cluster, group, &unresolved).await?,
             None => BTreeMap::new(),
         };

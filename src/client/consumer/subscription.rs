@@ -101,6 +101,7 @@ impl Consumer {
     /// read. Schedules the next refresh, which comes early if a topic or a leader is missing.
     async fn find_partitions(&mut self) -> Result<Found, ConsumerError> {
         let found = match self.settings.subject.clone() {
+            // Where the partitions are given, the metadata is fetched only to learn their leaders.
             Subject::Partition(topic, partition, _) => {
                 self.fetch_partitions(Some(vec![topic.clone()])).await?;
                 let partitions = vec![TopicPartition::new(topic.clone(), partition)];
@@ -159,6 +160,7 @@ impl Consumer {
                 Some(code) if code.is_error() && !code.is_retriable() => {
                     return Err(ClientError::Api(code.into()).into());
                 }
+                // A retriable error, such as an unknown topic, only means that it has no partitions yet.
                 _ => {}
             }
             if topic.is_internal && excludes_internal {

@@ -1,4 +1,7 @@
 //! Changes many mirrored topics with few requests. Each topic has its own result.
+//!
+//! A mirrored topic is a read-only copy of a topic of another cluster, the *source*, which a *link*
+//! describes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,7 +49,9 @@ pub async fn start(
     send(cluster, resources.collect(), STARTS_MAX, false).await
 }
 
-/// [`super::preview`] for many topics. Each broker reports the offsets that the partitions it leads would lose.
+/// Finds how many offsets each partition of `topics` would lose if they began to be mirrored over
+/// `link`: those that the source does not have. Only a partition's leader knows that, so every broker
+/// is asked. A topic gets an error if one of its leaders does not answer.
 pub async fn preview(
     cluster: &mut Cluster,
     link: &str,
@@ -55,6 +60,7 @@ pub async fn preview(
     // A partition's loss is `None` until its leader has reported it. A topic keeps its first error.
     let mut results = Results::<BTreeMap<PartitionId, Option<Loss>>>::new();
     for id in cluster.node_ids().await? {
+        // A broker that cannot be reached matters only if it leads one of the partitions.
         let Ok(connection) = cluster.node(id).await else { continue };
         for chunk in topics.chunks(STARTS_MAX) {
             let previews = request_previews(&connection, link, chunk).await?;
@@ -136,7 +142,8 @@ fn add_losses(
 
 /// Sends the changes in `waiting`, at most `size` in one request, and returns each topic's result.
 ///
-/// A change that the broker refuses to take together with others is queued again.
+/// A change that the broker refuses to take together with others is queued again. With
+/// `validate_only`, nothing is changed.
 pub async fn send(
     cluster: &mut Cluster,
     mut waiting: VecDeque<AlterConfigsResource>,
@@ -178,7 +185,8 @@ pub async fn send(
             results.insert(resource.resource_name, result);
         }
 
-        // Every change came back, as from an earlier release: send the rest one by one.
+        // The broker has refused every change of this request, as an earlier release does with any
+        // request that has several. Send the rest one by one.
         if waiting.len() == unsent + sent {
             size = 1;
         }

@@ -1,4 +1,8 @@
 //! Controls the cluster mirrors (KIP-1279) of a cluster of Vltava, for the tools, the console and the brokers.
+//!
+//! A mirror is a read-only copy of a topic of another cluster, the *source*. A *link* holds that
+//! cluster's address and the settings. Its *sync* copies offsets, schemas, settings, ACLs and quotas.
+//! All requests travel as resources of DescribeConfigs and IncrementalAlterConfigs.
 
 pub mod many;
 pub mod questions;
@@ -188,7 +192,8 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
     Ok(links.into_iter().map(|(name, settings)| Link { name, settings }).collect())
 }
 
-/// The outcome of a mirror link's latest metadata sync, for each kind of metadata.
+/// The outcome of a link's latest sync for each of its parts, such as offsets or ACLs, and the user
+/// with whose rights it runs.
 pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStatus, ClientError> {
     require_vltava(cluster).await?;
     let request = describe_resource_request(REPORT, link);
@@ -204,8 +209,8 @@ pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStat
     for (name, text) in entries {
         let part = Part::ALL.into_iter().find(|part| part.name() == name);
         if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
-            // The latest outcome wins. But each broker makes its own offers, so the success of one
-            // must not hide the failure of another.
+            // The latest outcome wins, except for the connections that a source offers to the
+            // destination. Each broker offers its own, so one success must not hide another's failure.
             let rank =
                 |outcome: &Outcome| (part == Part::Offers && outcome.problem.is_some(), outcome.at);
             if status.parts.get(&part).is_none_or(|current| rank(current) < rank(&outcome)) {
@@ -257,7 +262,8 @@ pub async fn stored(
     Ok(parse_topics(parse_entries(response)?))
 }
 
-/// Like [`stored`], plus the offsets and lags from all leaders that respond.
+/// Describes the mirror of `topic`, or all mirrors for `None`: the state from the metadata, and each
+/// partition's offsets and lag, which only its leader knows. Brokers that do not answer are skipped.
 pub async fn describe(
     cluster: &mut Cluster,
     topic: Option<&str>,
@@ -277,13 +283,14 @@ pub async fn describe(
                 continue;
             };
 
-            // Use a leader's partition states only if it reports the same mirror state for the topic.
+            // A broker whose metadata is older or newer describes another state, so ignore it.
             if described.mirror != reported.mirror {
                 continue;
             }
             for (status, reported_status) in
                 described.partitions.iter_mut().zip(reported.partitions)
             {
+                // A broker names a leader only for the partitions that it leads itself.
                 if reported_status.leader.is_some() {
                     *status = reported_status;
                 }

@@ -91,11 +91,13 @@ impl<T> Batch<T> {
         }
     }
 
-    /// Returns the encoded batch. A retry reuses the bytes, unless the sequence has changed.
+    /// Encodes the batch for sending, with the producer id, epoch and first sequence in `sequence` if the
+    /// producer is idempotent. A retry reuses the bytes, unless the sequence has changed.
     fn seal(&mut self, sequence: Option<Sequence>, transactional: bool) -> Bytes {
         if let Contents::Sealed(bytes) = &self.contents
             && self.sequence != sequence
         {
+            // The sequence is part of the encoded batch, so its records must be encoded again.
             self.contents = reopen(bytes, 0..self.tags.len());
         }
         self.sequence = sequence;
@@ -113,6 +115,7 @@ impl<T> Batch<T> {
 
         match &self.contents {
             Contents::Sealed(bytes) => bytes.clone(),
+            // Cannot happen: the batch was sealed above.
             Contents::Open(_) => Bytes::new(),
         }
     }
@@ -208,7 +211,8 @@ impl<T> Queue<T> {
         let number = self.next_number;
         let batch = self.open.get_or_insert_with(|| Batch::new(self.partition, number, settings));
         let size = batch.push(record, tag);
-        let bytes = size.saturating_sub(std::mem::replace(&mut batch.counted_bytes, size));
+        let growth = size.saturating_sub(batch.counted_bytes);
+        batch.counted_bytes = size;
         batch.weight += weight;
         batch.record_bytes_max = batch.record_bytes_max.max(weight);
 
@@ -216,7 +220,7 @@ impl<T> Queue<T> {
         if is_full {
             self.close();
         }
-        Pushed { bytes, is_full }
+        Pushed { bytes: growth, is_full }
     }
 
     /// Whether there is an open batch that accepts more records.

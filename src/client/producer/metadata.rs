@@ -84,7 +84,9 @@ impl<T: Send + 'static> Producer<T> {
         let topic = self.topic.clone();
         let mut pause = Pause::until(self.cluster.deadline());
         loop {
-            let result = self.cluster.metadata(Some(std::slice::from_ref(&topic)), true).await;
+            let may_create_topic = true;
+            let result =
+                self.cluster.metadata(Some(std::slice::from_ref(&topic)), may_create_topic).await;
             let response = match result {
                 Err(ClientError::Timeout(_)) => return Err(self.missing_topic()),
                 other => other?,
@@ -101,6 +103,7 @@ impl<T: Send + 'static> Producer<T> {
                 Some(code) if code.is_error() && !code.is_retriable() => {
                     return Err(ClientError::Api(code.into()).into());
                 }
+                // The topic is missing, or is still being created.
                 _ => {}
             }
 

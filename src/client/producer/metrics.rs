@@ -169,6 +169,7 @@ impl Metrics {
             ("waiting-threads", 0.0),
         ];
 
+        // This client has no such measurements. As in Kafka, an average without samples is NaN.
         list.extend(AUTHENTICATION_METRICS.iter().map(|name| (*name, 0.0)));
         list.extend(
             ["reauthentication-latency-avg", "reauthentication-latency-max"]

@@ -146,6 +146,7 @@ impl<T: Send + 'static> Producer<T> {
     ) -> Self {
         let metrics = Metrics::new();
         let client = crate::Settings {
+            // Wait somewhat longer than the broker does, so that its own timeout error can arrive.
             request_timeout_ms: u64::try_from(settings.timeout_ms).unwrap_or(0).max(1500) + 1000,
             in_flight_max: settings.in_flight_max,
             traffic: Some(Arc::clone(&metrics.traffic)),
@@ -178,8 +179,13 @@ impl<T: Send + 'static> Producer<T> {
         }
     }
 
-    /// Buffers a record. Waits while the buffer is full, for `max.block.ms` at most. The error is for this record.
+    /// Adds a record to the batch of its partition, and sends the batch if it is full. `tag` comes back
+    /// with the record's outcome, from [`Producer::done`].
+    ///
+    /// Waits while the buffer is full, for `max.block.ms` at most. An error means that this record was not
+    /// taken.
     pub async fn send(&mut self, record: Record<'_>, tag: T) -> Result<(), ProducerError> {
+        // Before the first record, the partitions and the producer id are not known yet.
         if self.queues.is_empty() {
             self.prepare().await?;
         } else if Instant::now() >= self.next_refresh {
@@ -200,6 +206,7 @@ impl<T: Send + 'static> Producer<T> {
 
         let Some(queue) = self.queues.get_mut(index) else { return Ok(()) };
         let Pushed { bytes, is_full } = queue.push(&record, size, tag, &self.settings);
+        // Records without a key stay with one partition for a number of bytes (sticky partitioning).
         self.count_unkeyed(&record, bytes);
         self.buffered_bytes += size;
         self.bytes_since_check += size;
@@ -269,6 +276,7 @@ impl<T: Send + 'static> Producer<T> {
     pub async fn poll(&mut self, until: Option<Instant>) {
         let now = Instant::now();
         let linger = self.settings.linger;
+        // Close the batches that have waited for `linger.ms`, and find when the next one will have.
         let next_linger_end =
             self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger)).min();
         if self.expire_batches() {
@@ -288,6 +296,7 @@ impl<T: Send + 'static> Producer<T> {
             return;
         }
 
+        // Wait for a response, or until the earliest deadline.
         let leaderless_deadline = self.leaderless.map(|since| since + LEADERLESS);
         let wake = wake.into_iter().chain(leaderless_deadline).min();
         let sleep = async {

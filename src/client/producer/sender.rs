@@ -38,6 +38,7 @@ impl<T: Send + 'static> Producer<T> {
     /// request holds one batch of each partition. Marks the metadata as stale if a connection has
     /// closed.
     pub(super) fn send_ready_batches(&mut self) {
+        // Nothing is sent until new metadata has named the leaders.
         if self.stale {
             return;
         }
@@ -132,6 +133,7 @@ impl<T: Send + 'static> Producer<T> {
         let sent = Instant::now();
         self.requests.spawn(async move {
             let outcome = match started {
+                // There was no open connection to the leader.
                 None => Err(ClientError::Api(ErrorCode::NetworkException.into())),
                 Some(Err(error)) => Err(error),
                 Some(Ok(Pending::Response(answer))) => answer.wait().await.map(Some),
@@ -165,7 +167,9 @@ impl<T: Send + 'static> Producer<T> {
         }
     }
 
-    /// Queues a failed batch again, split in two if it was too large, or else reports its outcome.
+    /// Handles the `outcome` of one attempt to send a batch: the offset of its first record, or an error.
+    /// A batch that may be retried is queued again, split in two if it was too large. Otherwise the
+    /// outcome is final, and goes to the caller.
     fn complete_batch(&mut self, mut batch: Batch<T>, outcome: Result<Offset, ClientError>) {
         let Some(queue) = self.queues.get_mut(usize::try_from(batch.partition).unwrap_or(0)) else {
             return;
@@ -189,11 +193,15 @@ impl<T: Send + 'static> Producer<T> {
                 return;
             }
             Err(error) if may_resend && self.settings.may_retry(&batch, &error) => {
-                // An out-of-order batch was refused only because of an earlier one: do not count the attempt, nor
-                // suspect the leader.
+                // An out-of-order batch was refused only because of an earlier one, so the attempt does
+                // not count. Any other error may mean a new leader, so refresh the metadata.
                 batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
-                batch.attempts -= u64::from(batch.out_of_order);
-                self.stale |= !batch.out_of_order || self.settings.transactional_id.is_some();
+                if batch.out_of_order {
+                    batch.attempts -= 1;
+                }
+                if !batch.out_of_order || self.settings.transactional_id.is_some() {
+                    self.stale = true;
+                }
                 self.metrics.meters.retries.record(Instant::now(), batch.tags.len() as f64);
                 queue.return_batch([batch]);
                 return;
