@@ -1,5 +1,8 @@
 //! The decisions about a mirrored log: where it is truncated, which part of it is mirrored, and the markers of a stop.
 //! Pure.
+//!
+//! A mirrored log copies one of another cluster, the *source*. When mirroring *stops*, abort markers
+//! end the source's transactions, and the log takes this cluster's own records, in higher epochs.
 
 use bytes::Bytes;
 
@@ -18,6 +21,7 @@ fn end_of_epoch(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
 /// count: this log may have continued in the same epoch, or in later ones, whose numbers the other cluster may have
 /// used too.
 pub(super) fn cut_point(epochs: &Epochs, end: Offset, keep: Point) -> Offset {
+    // A deliberate bug, which the simulator must find: only the epoch counts.
     if vltava_runtime::faults::is_planted("mirror-keeps-tail") {
         return end_of_epoch(epochs, end, keep.epoch);
     }
@@ -50,6 +54,7 @@ pub(super) fn shared(stored: &Stored) -> Point {
 /// recovery and Kafka brokers all reach that state.
 pub(super) fn abort_marker_epochs(entry: &ProducerEntry) -> Vec<i16> {
     let has_open_transaction = entry.txn_first_offset.is_some();
+    // Two deliberate bugs, which the simulator must find: the producer gets no markers.
     if (!has_open_transaction && vltava_runtime::faults::is_planted("mirror-remembers-producers"))
         || (has_open_transaction
             && vltava_runtime::faults::is_planted("mirror-leaves-transactions"))
