@@ -214,7 +214,11 @@ async fn check_topics(
     // The last sync runs before the stop markers, while a stop can still be cancelled or become a failover.
     let mirrored: Vec<_> = caught_up.iter().map(|topic| topic.mirrored()).collect();
     if !caught_up.is_empty() && !link_sync.before_seal(&mirrored).await {
-        return Err("The last sync holds up the stop: see its status.".to_owned());
+        return Err(
+            "The graceful stop waits, because the last sync of offsets and settings has failed. \
+             The link's sync status has the reason."
+                .to_owned(),
+        );
     }
 
     // Reads the source's end offsets again: they may have moved during the sync.

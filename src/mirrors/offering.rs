@@ -218,7 +218,8 @@ impl Opener {
         }
         if security.tls.is_some() && !self.link.protocol().ends_with("SSL") {
             return Err(format!(
-                "The listener {name} has TLS, so {PROTOCOL} of the link needs it too."
+                "The listener {name} has TLS, and the link has not. Set {PROTOCOL} of the \
+                     link to SSL or SASL_SSL."
             ));
         }
         Ok((ListenerSpec::clone(&spec), host_port(&endpoint.host, endpoint.port)))

@@ -282,7 +282,10 @@ pub(super) async fn describe(
             let answer =
                 match request.unknown_tags.get(tag::SWITCH).and_then(|json| decode(json).ok()) {
                     Some(question) => Box::pin(switching::answer(call, question)).await,
-                    None => Err(invalid("This release does not know the question.")),
+                    None => Err(invalid(
+                        "This release does not know the question in the request. Upgrade the \
+                         broker, or use the tool of its release.",
+                    )),
                 };
             unknown_tags.push(tag::SWITCH, answer.as_deref().unwrap_or_default().as_bytes());
             Ok(vec![answer.map(|_| Entries::new())])

@@ -270,7 +270,9 @@ impl Opened {
         // Where the source opens the connections, it has the link too, but mirrors nothing over it.
         if link.is_offer() {
             return Err(refused(
-                "This end of the link only opens connections: ask the destination.".to_owned(),
+                "This cluster is the link's source, and only opens connections for it. Send \
+                     the request to the destination."
+                    .to_owned(),
             ));
         }
 
@@ -413,13 +415,18 @@ async fn plan_shared_records(
         return Err(refused(format!("Topic '{name}' cannot be mirrored from itself.")));
     }
     if ours.partitions.len() > plan.partitions {
-        return Err(refused(format!("Topic '{name}' has more partitions than at the source.")));
+        return Err(refused(format!(
+            "Topic '{name}' has more partitions than at the source, so it cannot be mirrored. \
+             Add partitions at the source first."
+        )));
     }
 
     let their_generation = theirs.as_ref().map_or(-1, |theirs| theirs.mirror.generation);
     let theirs = theirs.filter(|theirs| is_mirror_of(&theirs.mirror, &context.cluster_id, ours.id));
     if theirs.as_ref().is_some_and(|theirs| theirs.mirror.phase != Phase::Stopped) {
-        return Err(refused(format!("The source mirrors '{name}' from here: stop that first.")));
+        return Err(refused(format!(
+            "The source mirrors '{name}' from this cluster. Stop that mirror first."
+        )));
     }
 
     let our_mirror = mirrors::mirror_of(image, ours.id);

@@ -140,7 +140,11 @@ pub(super) async fn rewind(
                 };
                 outcome = outcome.and(match done {
                     Ok(true) => Ok(()),
-                    Ok(false) => Err(format!("'{group}': It would skip records. It is moved back when it has no members here.")),
+                    Ok(false) => Err(format!(
+                        "'{group}': Its offset is beyond the records that this cluster has \
+                         kept, so it would skip records. It is moved back when it has no members \
+                         here, so stop its consumers."
+                    )),
                     Err(error) => Err(format!("'{group}': {}", in_this_cluster(error))),
                 });
             }
@@ -455,7 +459,8 @@ async fn copy_groups(
             Ok(false) if switch.as_ref().is_some_and(|switch| switch.terms.moves_clients) => {
                 round.fail(
                     &group,
-                    "It has members in this cluster too, so it cannot get the source's offsets.",
+                    "It has members in this cluster too, so it cannot get the source's \
+                         offsets. Stop its consumers here.",
                 );
             }
             Ok(false) => round.outcome.skipped += 1,

@@ -89,7 +89,9 @@ pub(super) async fn copy_schemas_for_readers(
                 let changes = rules.strategies(&theirs, Some(our_settings));
                 if changes.is_empty() || !mirrors::is_mirrored(&context.image(), &name) {
                     return Err(
-                        "It has another strategy for subjects than at the source.".to_owned()
+                        "It has another subject name strategy than at the source. Give it \
+                             the source's strategy."
+                            .to_owned(),
                     );
                 }
                 // The topic is not complete yet: it is checked again with the new strategies.

@@ -168,7 +168,11 @@ impl Round<'_> {
             if !response.is_some_and(|response| {
                 [0, ErrorCode::UnknownTopicId.code()].contains(&response.error_code)
             }) {
-                return Err("The controller has not stored where the copies come from.".to_owned());
+                return Err(
+                    "The controller has not stored from which cluster the copies come, so \
+                     nothing was copied. The next sync round tries again."
+                        .to_owned(),
+                );
             }
         }
         Ok(())

@@ -26,10 +26,12 @@ pub(crate) type Queues = BTreeMap<String, mpsc::Sender<(bool, oneshot::Sender<En
 pub(crate) async fn run(context: &Context, link: &str, is_last: bool) -> Ended {
     let (sender, ended) = oneshot::channel();
     let queue = Mirrors::of(context).wishes.lock().get(link).cloned();
-    let is_here = link_coordinator::is_here(context, &context.image());
-    let is_queued = is_here && queue.is_some_and(|queue| queue.try_send((is_last, sender)).is_ok());
+    if !link_coordinator::is_here(context, &context.image()) {
+        return Err(format!("The sync of the link '{link}' runs on another broker. Try again."));
+    }
+    let is_queued = queue.is_some_and(|queue| queue.try_send((is_last, sender)).is_ok());
     if !is_queued {
-        return Err("The link's sync is busy, or runs on another broker.".to_owned());
+        return Err(format!("The sync of the link '{link}' is busy on this broker. Try again."));
     }
     ended.await.map_err(|_| "The link has changed.")?
 }

@@ -246,7 +246,7 @@ async fn set_registry(call: &Call, id: &SwitchId, stage: Stage) -> Result<(), Ap
         .ok_or_else(|| invalid("The switch is in another stage."))?;
     let mode = if stage == Stage::Leaving { "READONLY" } else { "READWRITE" };
     let answer = ask_registry(call, "PUT", "/mode", &format!(r#"{{"mode":"{mode}"}}"#)).await;
-    answer
-        .map(drop)
-        .map_err(|why| invalid(&format!("The schema registry does not become {mode}: {why}")))
+    answer.map(drop).map_err(|why| {
+        invalid(&format!("The schema registry cannot be set to the mode {mode}: {why}"))
+    })
 }
