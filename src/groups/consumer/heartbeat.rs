@@ -179,7 +179,8 @@ impl ConsumerGroup {
         if step.now - self.changed_at > NAMESAKE_REVOCATION_MS
             && self.keeps_namesake(member, inputs.image)
         {
-            let why = "The member has not given up a topic that undo has replaced. Join again.";
+            let why = "The member has not revoked its partitions of a topic that `vltava undo` has \
+                 replaced. Join again.";
             return Err(ApiError::new(ErrorCode::FencedMemberEpoch, why));
         }
 
