@@ -139,7 +139,8 @@ pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answe
         Some(report) if is_plain => report,
         _ => {
             return Err(ClientError::Protocol(format!(
-                "{address} describes its membership in an unknown way"
+                "{address} has answered the question about its cluster membership in an \
+                     unknown format"
             )));
         }
     };

@@ -70,7 +70,10 @@ impl<T: Send + 'static> Producer<T> {
         if level.is_some_and(|level| level.max_version_level >= LEVEL) {
             return Ok(());
         }
-        let why = format!("This tool needs {FEATURE} {LEVEL} for transactions.");
+        let why = format!(
+            "This tool needs {FEATURE} {LEVEL} or later for transactions. Upgrade that feature \
+             of the cluster."
+        );
         Err(ClientError::Unsupported(why).into())
     }
 
