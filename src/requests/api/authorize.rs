@@ -19,7 +19,7 @@ use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
 pub const AUDIT: &str = "kafka.authorizer.logger";
 
 impl Call {
-    /// Gives `decide` the current metadata, and the caller with its groups and roles.
+    /// Calls `decide` with the current metadata, and with the caller's principal, groups and roles.
     fn with_subject<T>(
         &self,
         authorizer: &Authorizer,
@@ -32,29 +32,30 @@ impl Call {
         decide(&image, Subject { principal, host, membership: membership.as_deref() })
     }
 
-    /// Whether there is an authorizer.
-    pub(crate) fn is_guarded(&self) -> bool {
+    /// Whether the node checks permissions at all.
+    pub(crate) fn has_authorizer(&self) -> bool {
         self.context.authorizer.is_some()
     }
 
-    /// Fails if the node has no use for ACLs. `missing` is Kafka's text for a node without an authorizer.
+    /// Fails with a message for the client if ACLs have no effect on this node. `missing` is
+    /// Kafka's message for a node without an authorizer.
     pub(crate) fn check_has_acls(&self, missing: &'static str) -> Result<(), &'static str> {
-        match self.context.policy {
-            Some(_) => Err(
+        if self.context.policy.is_some() {
+            return Err(
                 "Open Policy Agent decides about permissions, so ACLs have no effect: change its policy.",
-            ),
-            None if self.is_guarded() => Ok(()),
-            None => Err(missing),
+            );
         }
+        if self.has_authorizer() { Ok(()) } else { Err(missing) }
     }
 
     /// Whether the caller has the given permission for `name`.
     pub(crate) fn may(&self, permission: &Permission, name: &str) -> Decision<bool> {
-        self.may_all(permission, name, 1)
+        self.may_with_references(permission, name, 1)
     }
 
-    /// Like `may`, for a resource that the request names `references` times.
-    pub(crate) fn may_all(
+    /// Like `may`, for a resource that the request names `references` times. The number is only
+    /// reported, as Kafka's `resourceRefCount`.
+    pub(crate) fn may_with_references(
         &self,
         permission: &Permission,
         name: &str,
@@ -64,6 +65,7 @@ impl Call {
         if let Some(policy) = &self.context.policy {
             return self.may_by_policy(policy, permission, Some(name), references);
         }
+
         let action = Action {
             operation: permission.operation,
             resource_type: permission.resource_type,
@@ -71,13 +73,14 @@ impl Call {
         };
         Decision::Known(self.with_subject(authorizer, |image, subject| {
             let rule = authorizer.decide(image, subject, action);
-            self.audit(&Line { subject, permission, action, references, rule: &rule });
+            self.audit(&AuditLine { subject, permission, action, references, rule: &rule });
             rule.is_allowed()
         }))
     }
 
-    /// Prepares the checks of many resources, given with their references, so that they need not wait one by one.
-    pub(crate) async fn look_ahead<'a>(
+    /// Asks the policy server, if there is one, about many resources at once, so that the checks
+    /// that follow need not wait one by one. Each name comes with the number of its references.
+    pub(crate) async fn prefetch_decisions<'a>(
         &self,
         permission: &Permission,
         names: impl Iterator<Item = (&'a str, usize)>,
@@ -87,15 +90,15 @@ impl Call {
         }
     }
 
-    /// Those of `names` for which the caller lacks the permission.
+    /// Returns the names for which the caller lacks the permission.
     pub(crate) async fn denied<'a>(
         &self,
         permission: &Permission,
         names: impl Iterator<Item = &'a str> + Clone,
     ) -> BTreeSet<String> {
         let mut denied = BTreeSet::new();
-        if self.is_guarded() {
-            self.look_ahead(permission, names.clone().map(|name| (name, 1))).await;
+        if self.has_authorizer() {
+            self.prefetch_decisions(permission, names.clone().map(|name| (name, 1))).await;
             for name in names {
                 pause_if_due().await;
                 if !self.may(permission, name).await {
@@ -137,7 +140,10 @@ impl Call {
     }
 
     /// Like `check_cluster`, but the error has a message.
-    pub(crate) async fn check_whole(&self, permission: &Permission) -> Result<(), ApiError> {
+    pub(crate) async fn check_cluster_with_message(
+        &self,
+        permission: &Permission,
+    ) -> Result<(), ApiError> {
         self.check_cluster(permission)
             .await
             .map_err(|code| ApiError::new(code, permission.refusal()))
@@ -151,14 +157,20 @@ impl Call {
         if let Some(policy) = &self.context.policy {
             return self.may_by_policy(policy, permission, None, 0).await;
         }
+
         // These checks only probe and are not the final decision, so a denial is not logged as one.
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
-        self.may_all(&probe, UNMATCHED_NAME, 0).await
-            || self.with_subject(authorizer, |image, subject| {
-                let operation = permission.operation;
-                let kind = permission.resource_type;
-                authorizer.decide_by_resource_type(image, subject, operation, kind)
-            })
+        if self.may_with_references(&probe, UNMATCHED_NAME, 0).await {
+            return true;
+        }
+        self.with_subject(authorizer, |image, subject| {
+            authorizer.decide_by_resource_type(
+                image,
+                subject,
+                permission.operation,
+                permission.resource_type,
+            )
+        })
     }
 
     /// The operations that the caller may do on a resource, as bits (KIP-430).
@@ -174,7 +186,8 @@ impl Call {
         })
     }
 
-    /// The operations that the caller may do on the cluster, as bits; none if the permission is denied.
+    /// The operations that the caller may do on the cluster, as bits. Returns 0 if the caller lacks
+    /// `permission`.
     pub(crate) async fn cluster_operations(&self, permission: &Permission) -> i32 {
         if self.may_cluster(permission).await {
             self.operations(ResourceType::Cluster, CLUSTER_NAME).await
@@ -183,7 +196,7 @@ impl Call {
         }
     }
 
-    /// Logs a decision that needed no ACLs, and returns whether it allows.
+    /// Logs a decision that `rule` has made without ACLs. Returns whether the action is allowed.
     pub(super) fn audited(
         &self,
         permission: &Permission,
@@ -199,12 +212,13 @@ impl Call {
             resource_type: permission.resource_type,
             name,
         };
-        self.audit(&Line { subject, permission, action, references, rule });
+        self.audit(&AuditLine { subject, permission, action, references, rule });
         rule.is_allowed()
     }
 
-    /// Records an authorization decision in the audit topic.
-    fn record(&self, line: &Line<'_>) {
+    /// Records an authorization decision in the audit topic, unless it is a denied probe, a routine
+    /// request between nodes, or left out by the audit's settings.
+    fn record_in_audit_topic(&self, line: &AuditLine<'_>) {
         let Some(audit) = &self.context.audit else { return };
         let permission = line.permission;
         let action = line.action;
@@ -215,6 +229,7 @@ impl Call {
         if is_probe || is_routine || !audit.wants(is_allowed, action.name) {
             return;
         }
+
         let event = Event {
             timestamp: self.context.clock.now(),
             node: self.context.node_id,
@@ -232,8 +247,9 @@ impl Call {
         audit.record(event.decided_by(line.subject, line.rule));
     }
 
-    fn audit(&self, line: &Line<'_>) {
-        self.record(line);
+    /// Writes a decision to the audit topic and to the authorizer's log.
+    fn audit(&self, line: &AuditLine<'_>) {
+        self.record_in_audit_topic(line);
         match (line.rule.is_allowed(), line.permission.audit) {
             (true, _) => tracing::debug!(target: AUDIT, "{line}"),
             (false, AuditLevel::Decisive) => tracing::info!(target: AUDIT, "{line}"),
@@ -243,7 +259,7 @@ impl Call {
 }
 
 /// One line of the authorizer's log, in Kafka's format.
-struct Line<'a> {
+struct AuditLine<'a> {
     subject: Subject<'a>,
     permission: &'a Permission,
     action: Action<'a>,
@@ -251,7 +267,7 @@ struct Line<'a> {
     rule: &'a Rule<'a>,
 }
 
-impl std::fmt::Display for Line<'_> {
+impl std::fmt::Display for AuditLine<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Subject { principal, host, .. } = self.subject;
         let verdict = if self.rule.is_allowed() { "Allowed" } else { "Denied" };
@@ -267,8 +283,10 @@ impl std::fmt::Display for Line<'_> {
             self.references,
             self.rule,
         )?;
-        let through = self.subject.through(self.rule);
-        through.map_or(Ok(()), |through| write!(f, " through {}", OnOneLine(&through)))
+        match self.subject.through(self.rule) {
+            Some(through) => write!(f, " through {}", OnOneLine(&through)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -293,7 +311,7 @@ mod tests {
             let permission = &crate::api::permissions::PRODUCE;
             let operation = permission.operation;
             let resource_type = permission.resource_type;
-            Line {
+            AuditLine {
                 subject: Subject { principal, host: "10.0.0.1", membership: None },
                 permission,
                 action: Action { operation, resource_type, name },

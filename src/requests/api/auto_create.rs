@@ -13,7 +13,9 @@ use super::context::{Call, Context};
 use super::{forward, topic_rules};
 use vltava_controller::internal_topics::new_topic;
 use vltava_controller::requests::RequestContext;
+use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicIdPartition;
 use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use vltava_quotas::Mutations;
 use vltava_runtime::logging::LogRateLimit;
@@ -28,8 +30,8 @@ const CREATE_VERSION: i16 = 7;
 /// Rate-limits the log line, because refused clients retry at once.
 static REFUSED: LogRateLimit = LogRateLimit::new();
 
-/// Creates the topics in `names` for the client of a request, with its quota if it has one. Returns the errors of those
-/// that were not created.
+/// Creates the topics in `names` for the client of a request, within its quota `mutations` if it
+/// has one. Returns the error of each topic that was not created.
 pub(crate) async fn create(
     call: &Call,
     names: BTreeSet<String>,
@@ -50,6 +52,8 @@ pub async fn create_internal(context: &Context, name: &str) {
     create_by(context, BTreeSet::from([name.to_owned()]), ask).await;
 }
 
+/// Sends a CreateTopics request for `names` through `ask`, and waits until this node knows the new
+/// topics. Returns the error to tell the client for each topic that was not created.
 async fn create_by(
     context: &Context,
     names: BTreeSet<String>,
@@ -62,65 +66,72 @@ async fn create_by(
         names.into_iter().partition(|name| vltava_controller::names::validate(name).is_ok());
     let mut errors: HashMap<_, _> =
         invalid.into_iter().map(|name| (name, ErrorCode::InvalidTopicException)).collect();
+
     let config = context.config.load_full();
     let topics = valid.iter().map(|name| new_topic(&config, name)).collect();
     let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS as i32, ..Default::default() };
-    let breaking = topic_rules::refuse_topics(context, &mut request).await;
+    let refused_by_rules = topic_rules::refuse_topics(context, &mut request).await;
     let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
-    match tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
+    let response = tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
         .await
-        .unwrap_or(Err(ErrorCode::RequestTimedOut))
-    {
-        Ok(response) => {
-            for topic in response.topics.into_iter().chain(breaking) {
-                let code =
-                    ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
-                // After UNKNOWN_TOPIC_OR_PARTITION clients retry, which is right after a timeout, or beyond a quota. If
-                // there are too few brokers, they need an error after which they do not retry for ever.
-                match code {
-                    ErrorCode::None | ErrorCode::TopicAlreadyExists => {}
-                    ErrorCode::RequestTimedOut | ErrorCode::ThrottlingQuotaExceeded => {
-                        errors.insert(topic.name, ErrorCode::UnknownTopicOrPartition);
-                    }
-                    ErrorCode::InvalidTopicException | ErrorCode::TopicAuthorizationFailed => {
-                        errors.insert(topic.name, code);
-                    }
-                    _ => {
-                        if REFUSED.passes() {
-                            let why = topic.error_message.unwrap_or_default();
-                            tracing::warn!(topic = topic.name, %code, why, "cannot auto-create a topic");
-                        }
-                        let told = match code {
-                            ErrorCode::PolicyViolation => code,
-                            _ => ErrorCode::InvalidReplicationFactor,
-                        };
-                        errors.insert(topic.name, told);
-                    }
-                }
+        .unwrap_or(Err(ErrorCode::RequestTimedOut));
+
+    if let Ok(response) = response {
+        for topic in response.topics.into_iter().chain(refused_by_rules) {
+            let code =
+                ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            if let Some(error) = error_for_client(&topic.name, code, topic.error_message) {
+                errors.insert(topic.name, error);
             }
         }
-        Err(_) => errors
-            .extend(valid.iter().map(|name| (name.clone(), ErrorCode::UnknownTopicOrPartition))),
+    } else {
+        errors.extend(valid.iter().map(|name| (name.clone(), ErrorCode::UnknownTopicOrPartition)));
     }
+
     wait_until_known(context, valid.iter().filter(|name| !errors.contains_key(*name))).await;
     errors
 }
 
+/// Translates the controller's result for `topic` into the error that the client gets, or `None` if
+/// the topic exists. Logs the refusals that an operator has to look into.
+fn error_for_client(topic: &str, code: ErrorCode, message: Option<String>) -> Option<ErrorCode> {
+    match code {
+        ErrorCode::None | ErrorCode::TopicAlreadyExists => None,
+        // After UNKNOWN_TOPIC_OR_PARTITION clients retry, which is right in these two cases.
+        ErrorCode::RequestTimedOut | ErrorCode::ThrottlingQuotaExceeded => {
+            Some(ErrorCode::UnknownTopicOrPartition)
+        }
+        ErrorCode::InvalidTopicException | ErrorCode::TopicAuthorizationFailed => Some(code),
+        _ => {
+            if REFUSED.passes() {
+                let why = message.unwrap_or_default();
+                tracing::warn!(topic, %code, why, "cannot auto-create a topic");
+            }
+            // If there are too few brokers, clients need an error that they do not retry for ever.
+            match code {
+                ErrorCode::PolicyViolation => Some(code),
+                _ => Some(ErrorCode::InvalidReplicationFactor),
+            }
+        }
+    }
+}
+
 /// Waits until this node's metadata has the topics, with leaders.
 pub async fn wait_until_known(context: &Context, names: impl Iterator<Item = &String> + Clone) {
-    // If this node leads a partition, its replica must be ready too, because the client's next request will use it.
-    let there = || {
+    poll_until(CREATE_TIMEOUT, || {
         let image = context.image();
-        names.clone().all(|name| {
-            image.topics.by_name(name).is_some_and(|topic| {
-                topic.partitions.iter().all(|(partition, registration)| {
-                    let id =
-                        vltava_protocol::types::TopicIdPartition { topic_id: topic.id, partition };
-                    registration.leader != context.node_id || context.partitions.get(&id).is_some()
-                })
-            })
-        })
-    };
-    poll_until(CREATE_TIMEOUT, there).await;
+        names.clone().all(|name| is_ready(context, &image, name))
+    })
+    .await;
+}
+
+/// Whether `image` has the topic `name`, and this node has a replica of each partition that it
+/// leads. The client's next request will use these replicas.
+fn is_ready(context: &Context, image: &Image, name: &str) -> bool {
+    let Some(topic) = image.topics.by_name(name) else { return false };
+    topic.partitions.iter().all(|(partition, registration)| {
+        let id = TopicIdPartition { topic_id: topic.id, partition };
+        registration.leader != context.node_id || context.partitions.get(&id).is_some()
+    })
 }

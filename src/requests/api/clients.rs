@@ -1,7 +1,8 @@
 //! Counts what each client costs this node, and which topics it uses, for `vltava clients`.
 //!
-//! Clients choose their own names, so the table is bounded. Those without a connection make room first. What is left of
-//! them, and of those that find no room, is in one shared entry.
+//! Clients choose their own names, so the table is bounded. When it is full, the clients without a
+//! connection are evicted. One shared entry keeps the topics of evicted clients, and counts for the
+//! new clients that find no room.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Deref;
@@ -22,11 +23,12 @@ use vltava_protocol::usage::{Client, Identity, Question, Report};
 use vltava_protocol::wire::api_key::ApiKey;
 
 const CLIENTS_MAX: usize = 10_000;
-/// The most pairs of a client and a topic. Beyond that, the shared entry has one for each topic that exists.
+/// The most pairs of a client and a topic that are kept. Further uses go to the shared entry, which
+/// may grow to the number of topics that exist.
 const USES_MAX: usize = 200_000;
 /// The longest name that is kept, in characters.
 const NAME_MAX: usize = 256;
-/// The shortest time between two searches for room.
+/// The shortest time between two evictions of disconnected clients.
 const SWEEP_MS: Millis = 1_000;
 
 /// How a client uses a topic.
@@ -36,7 +38,7 @@ pub(crate) enum Use {
     Reads,
 }
 
-/// The time of the last use of each kind.
+/// The times of the last write and the last read, indexed by [`Use`].
 type LastUses = [Option<Millis>; 2];
 
 /// The counts of one client, which its connections share.
@@ -50,7 +52,8 @@ pub struct Usage {
     throttled_ms: AtomicU64,
     topics: Mutex<HashMap<TopicId, LastUses>>,
     /// The listeners and the SASL mechanisms that it has used.
-    ways: Mutex<BTreeSet<(Arc<str>, &'static str)>>,
+    logins: Mutex<BTreeSet<(Arc<str>, &'static str)>>,
+    /// When the client was last redirected to another cluster.
     sent_on: Mutex<Option<Millis>>,
     /// The bytes of its responses to long requests that are not sent yet.
     pub(crate) unsent: AtomicUsize,
@@ -59,28 +62,28 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn asked(&self, bytes: usize) {
+    pub(crate) fn count_request(&self, bytes: usize) {
         self.requests.fetch_add(1, Relaxed);
         self.bytes_in.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub(crate) fn answered(&self, bytes: usize) {
+    pub(crate) fn count_response(&self, bytes: usize) {
         self.bytes_out.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub(crate) fn worked(&self, time: Duration) {
+    pub(crate) fn add_busy_time(&self, time: Duration) {
         self.busy_ns.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
     }
 
-    pub(super) fn throttled(&self, time_ms: u64) {
+    pub(super) fn add_throttle_time(&self, time_ms: u64) {
         self.throttled_ms.fetch_add(time_ms, Relaxed);
     }
 
-    pub(super) fn sent_on(&self, now: Millis) {
+    pub(super) fn note_redirection(&self, now: Millis) {
         *self.sent_on.lock() = Some(now);
     }
 
-    fn read(&self, identity: Identity, [wrote, read]: LastUses) -> Client {
+    fn snapshot(&self, identity: Identity, [wrote, read]: LastUses) -> Client {
         Client {
             identity,
             connections: self.connections.load(Relaxed),
@@ -120,11 +123,19 @@ struct Table {
     next_sweep: Millis,
 }
 
+impl Table {
+    fn has_room_for(&self, identity: &Identity) -> bool {
+        self.by_identity.len() < CLIENTS_MAX || self.by_identity.contains_key(identity)
+    }
+}
+
 /// The clients of a node.
 #[derive(Debug)]
 pub struct Clients {
     table: Mutex<Table>,
+    /// The shared entry, for the clients that were evicted or found no room.
     others: Arc<Usage>,
+    /// The number of pairs of a client and a topic, in all entries.
     uses: AtomicUsize,
     /// The start of the node.
     since: Millis,
@@ -134,87 +145,99 @@ pub struct Clients {
 impl Clients {
     /// A table without clients.
     pub fn new(clock: Clock) -> Self {
-        let (table, others, uses) = Default::default();
-        Self { table, others, uses, since: clock.now(), clock }
+        Self {
+            table: Mutex::default(),
+            others: Arc::default(),
+            uses: AtomicUsize::new(0),
+            since: clock.now(),
+            clock,
+        }
     }
 
-    /// Counts a connection at its first request after the login. By then it has told its library.
-    pub(super) fn meet(&self, session: &Session, api: ApiKey) {
-        let is_logged_in = || session.authentication.frame_bytes_max().is_none();
-        if session.usage.get().is_none() && api != ApiKey::ApiVersions && is_logged_in() {
-            let usage = session.usage.get_or_init(|| self.connect(session));
-            if !session
-                .software
-                .get()
-                .is_some_and(|(name, _)| vltava_client::identity::is_own(name))
-            {
-                let mechanism = if session.principal().is_by_token() {
-                    "a delegation token"
-                } else {
-                    session.authentication.mechanism().map_or("", |it| it.name())
-                };
-                usage.ways.lock().insert((session.listener.clone(), mechanism));
-            }
+    /// Starts to count a connection, if this is its first request after the login. By then the
+    /// client has sent the name of its library.
+    pub(super) fn register_connection(&self, session: &Session, api: ApiKey) {
+        if session.usage.get().is_some() || api == ApiKey::ApiVersions {
+            return;
         }
+        // The size of frames is limited only until the login is done.
+        let is_logged_in = session.authentication.frame_bytes_max().is_none();
+        if !is_logged_in {
+            return;
+        }
+
+        let usage = session.usage.get_or_init(|| self.connect(session));
+        let is_vltava =
+            session.software.get().is_some_and(|(name, _)| vltava_client::identity::is_own(name));
+        if is_vltava {
+            return;
+        }
+        let mechanism = if session.principal().is_by_token() {
+            "a delegation token"
+        } else {
+            session.authentication.mechanism().map_or("", |mechanism| mechanism.name())
+        };
+        usage.logins.lock().insert((session.listener.clone(), mechanism));
     }
 
     /// The user, the listener and the SASL mechanism of each connected client that is not Vltava.
     pub fn logins(&self) -> BTreeSet<(String, Arc<str>, &'static str)> {
-        let mut all = BTreeSet::new();
+        let mut logins = BTreeSet::new();
         for (identity, usage) in &self.table.lock().by_identity {
-            if usage.connections.load(Relaxed) > 0 {
-                let ways = usage.ways.lock().clone().into_iter();
-                all.extend(
-                    ways.map(|(listener, mechanism)| (identity.user.clone(), listener, mechanism)),
-                );
+            if usage.connections.load(Relaxed) == 0 {
+                continue;
+            }
+            let client_logins = usage.logins.lock().clone();
+            for (listener, mechanism) in client_logins {
+                logins.insert((identity.user.clone(), listener, mechanism));
             }
         }
-        all
+        logins
     }
 
     fn connect(&self, session: &Session) -> Connected {
-        let short = |name: &str| name.chars().take(NAME_MAX).collect();
+        let truncate = |name: &str| name.chars().take(NAME_MAX).collect();
         let software = session.software.get().map(|(name, version)| format!("{name} {version}"));
         self.add(Identity {
-            user: short(&session.principal().to_string()),
-            client_id: short(session.client_id.get().map_or("", |id| id)),
-            software: short(software.unwrap_or_default().trim()),
+            user: truncate(&session.principal().to_string()),
+            client_id: truncate(session.client_id.get().map_or("", |id| id)),
+            software: truncate(software.unwrap_or_default().trim()),
             address: session.peer.ip().to_string(),
         })
     }
 
+    /// Counts a connection of `identity`, in the shared entry if the table has no room.
     fn add(&self, identity: Identity) -> Connected {
         let mut table = self.table.lock();
-        let is_full = |table: &Table| {
-            table.by_identity.len() >= CLIENTS_MAX && !table.by_identity.contains_key(&identity)
-        };
-        if is_full(&table) {
+        if !table.has_room_for(&identity) {
             self.sweep(&mut table);
         }
-        let usage = if is_full(&table) {
-            self.others.clone()
-        } else {
+        let usage = if table.has_room_for(&identity) {
             table.by_identity.entry(identity).or_default().clone()
+        } else {
+            self.others.clone()
         };
         usage.connections.fetch_add(1, Relaxed);
         Connected(usage)
     }
 
-    /// Forgets the clients without a connection, but not that their topics were used. False if it is too early.
+    /// Evicts the clients without a connection, and moves their uses of topics to the shared entry.
+    /// Returns `false`, and does nothing, within [`SWEEP_MS`] of the last eviction.
     fn sweep(&self, table: &mut Table) -> bool {
         let now = self.clock.monotonic();
         if now < table.next_sweep {
             return false;
         }
         table.next_sweep = now + SWEEP_MS;
-        let mut left = self.others.topics.lock();
+
+        let mut shared_topics = self.others.topics.lock();
         table.by_identity.retain(|_, usage| {
             if usage.connections.load(Relaxed) > 0 {
                 return true;
             }
             for (topic, [wrote, read]) in usage.topics.lock().drain() {
-                self.uses.fetch_sub(usize::from(left.contains_key(&topic)), Relaxed);
-                let last = left.entry(topic).or_default();
+                self.uses.fetch_sub(usize::from(shared_topics.contains_key(&topic)), Relaxed);
+                let last = shared_topics.entry(topic).or_default();
                 *last = [last[0].max(wrote), last[1].max(read)];
             }
             false
@@ -222,7 +245,7 @@ impl Clients {
         true
     }
 
-    /// Notes a use under the client's name. False if there is no room for that.
+    /// Notes in `usage` that the client has used `topic`. Returns `false` if there is no room.
     fn note(&self, usage: &Usage, topic: TopicId, how: Use) -> bool {
         self.note_within(USES_MAX, usage, topic, how)
     }
@@ -241,7 +264,8 @@ impl Clients {
         true
     }
 
-    /// Makes room for a use, or notes it without the client's name: a topic in use must never seem unused.
+    /// Makes room for a use of `topic`, or else notes it in the shared entry: a topic in use must
+    /// never seem unused. `exists` tells which topics have not been deleted.
     fn note_when_full(
         &self,
         usage: &Usage,
@@ -250,38 +274,47 @@ impl Clients {
         exists: impl Fn(TopicId) -> bool,
     ) {
         if self.sweep(&mut self.table.lock()) {
-            let mut left = self.others.topics.lock();
-            let before = left.len();
-            left.retain(|id, _| exists(*id));
-            self.uses.fetch_sub(before - left.len(), Relaxed);
+            let mut shared_topics = self.others.topics.lock();
+            let before = shared_topics.len();
+            shared_topics.retain(|id, _| exists(*id));
+            self.uses.fetch_sub(before - shared_topics.len(), Relaxed);
         }
         if !self.note(usage, topic, how) {
             self.note_within(usize::MAX, &self.others, topic, how);
         }
     }
 
-    /// All clients, or those that have used `topic`. Deleted topics are forgotten on the way.
+    /// Reports all clients, or only those that have used `topic`. Deleted topics are forgotten on
+    /// the way.
     fn report(&self, image: &Image, topic: Option<TopicId>) -> Report {
-        let mut all = Vec::from_iter(self.table.lock().by_identity.clone());
-        all.push((Identity::default(), self.others.clone()));
-        let read = |(identity, usage): (Identity, Arc<Usage>)| {
+        let mut entries = Vec::from_iter(self.table.lock().by_identity.clone());
+        entries.push((Identity::default(), self.others.clone()));
+
+        let mut clients = Vec::new();
+        for (identity, usage) in entries {
             let mut topics = usage.topics.lock();
             let before = topics.len();
             topics.retain(|id, _| image.topics.by_id(*id).is_some());
             self.uses.fetch_sub(before - topics.len(), Relaxed);
-            match topic {
-                Some(topic) => Some(usage.read(identity, *topics.get(&topic)?)),
-                None => Some(usage.read(identity, [None; 2])).filter(|it| it.requests > 0),
+
+            if let Some(topic) = topic {
+                if let Some(last_uses) = topics.get(&topic) {
+                    clients.push(usage.snapshot(identity, *last_uses));
+                }
+            } else {
+                let client = usage.snapshot(identity, [None; 2]);
+                if client.requests > 0 {
+                    clients.push(client);
+                }
             }
-        };
-        let clients = all.into_iter().filter_map(read).collect();
+        }
         Report { taken_ms: self.clock.monotonic(), since: self.since, clients }
     }
 }
 
 impl Call {
-    /// Notes that the client has written records to `topic`, or got some.
-    pub(crate) fn uses(&self, topic: TopicId, how: Use) {
+    /// Notes that the client has written records to `topic`, or read records from it.
+    pub(crate) fn note_use(&self, topic: TopicId, how: Use) {
         if let Some(usage) = self.session.usage.get()
             && !self.context.clients.note(usage, topic, how)
         {
@@ -293,7 +326,8 @@ impl Call {
     }
 }
 
-/// The answer for a caller who may describe the cluster.
+/// Answers `vltava clients`, whose caller has been found to have the permission on the cluster. A
+/// question about one topic also needs the permission on that topic.
 pub(super) async fn answer(call: &Call, question: Question) -> Result<Report, ErrorCode> {
     let Some(name) = question.topic else {
         return Ok(call.context.clients.report(&call.context.image(), None));

@@ -6,9 +6,9 @@
 //! controller. So the resources of a request are separated, and the results are put together in the request's order:
 //!
 //! ```text
-//! resources ─► validate_all ► refused here    ─────────────────────────────►─┐
-//!                       ├─► done here (log levels)  ─────────────────────►─┤─► answers, in the request's order
-//!                       └─► nothing against it ─► controller, all at once ─┘
+//! resources ─► validate_all ─┬─► refused here ──────────────────────┐
+//!                            ├─► done here (log levels) ────────────┼─► results, in request order
+//!                            └─► valid ─► controller, all at once ──┘
 //! ```
 
 use std::collections::{BTreeSet, HashMap};
@@ -44,61 +44,75 @@ pub(super) fn invalid_request(why: impl Into<String>) -> ApiError {
 /// The identity of a resource in AlterConfigs and IncrementalAlterConfigs: its type and its name.
 type Id<'a> = (i8, &'a str);
 
-/// A resource's identity in normalized form: `01` and `1` both name broker 1.
+/// A resource's identity in normalized form: `01` and `1` both name broker 1. The second part is a
+/// node's id, or else the name as it was given.
 type NormalizedId<'a> = (i8, Result<NodeId, &'a str>);
 
-pub(super) fn meant((kind, name): Id<'_>) -> NormalizedId<'_> {
+pub(super) fn normalize_id((kind, name): Id<'_>) -> NormalizedId<'_> {
     let is_node = [ResourceType::BROKER, ResourceType::BROKER_LOGGER].contains(&ResourceType(kind));
-    (kind, name.parse().ok().filter(|_| is_node).ok_or(name))
+    match name.parse() {
+        Ok(node) if is_node => (kind, Ok(node)),
+        _ => (kind, Err(name)),
+    }
 }
 
-/// Validates each resource. It must be named once, and the caller needs the permission. `rows` are the permissions for
-/// the cluster, topics and groups, in this order. `loggers` is the one for log levels, if the request has them, and is
-/// checked first. For settings of this broker, `judge` returns the configuration that would replace `config`.
+/// Validates each of `resources`, and returns the results in the same order. A resource must be
+/// named only once, the caller must have the permission for it, and `validate` must accept it.
+///
+/// `permissions` are those for the cluster, topics and groups, in this order. `logger_permission`
+/// is the one for log levels, if the API can change them. For settings of this broker, `validate`
+/// returns the configuration that would replace `config`.
 pub(super) async fn validate_all<'a, R>(
     call: &Call,
     config: &Arc<Config>,
-    rows: [&Permission; 3],
+    permissions: [&Permission; 3],
     resources: &'a [R],
-    id: impl Fn(&'a R) -> Id<'a>,
-    loggers: Option<&Permission>,
-    judge: impl Fn(&R) -> Result<Option<Config>, ApiError>,
+    resource_id: impl Fn(&'a R) -> Id<'a>,
+    logger_permission: Option<&Permission>,
+    validate: impl Fn(&R) -> Result<Option<Config>, ApiError>,
 ) -> Vec<Result<(), ApiError>> {
-    let mut named: HashMap<NormalizedId<'_>, usize> = HashMap::new();
+    let mut occurrences: HashMap<NormalizedId<'_>, usize> = HashMap::new();
     for resource in resources {
-        *named.entry(meant(id(resource))).or_default() += 1;
+        *occurrences.entry(normalize_id(resource_id(resource))).or_default() += 1;
     }
-    let judge = async |resource: &'a R| {
-        let own = id(resource);
-        let kind = ResourceType(own.0);
-        let once = check_once(&named, meant(own));
-        if let Some(ask) = loggers
+
+    // The order of the checks decides which error the client gets, and depends on the resource's
+    // type.
+    let check_resource = async |resource: &'a R| {
+        let id = resource_id(resource);
+        let kind = ResourceType(id.0);
+        let named_once = check_once(&occurrences, normalize_id(id));
+
+        if let Some(permission) = logger_permission
             && kind == ResourceType::BROKER_LOGGER
         {
-            return check_granted(call, [ask; 3], own)
-                .await
-                .and(once)
-                .and_then(|()| judge(resource).map(drop));
+            check_granted(call, [permission; 3], id).await?;
+            named_once?;
+            return validate(resource).map(drop);
         }
+
+        named_once?;
         if kind == ResourceType::BROKER {
-            // Check the permission first: validation compares new passwords with those in use, so its error would tell
-            // an unauthorized caller which guess is right.
-            once?;
-            check_granted(call, rows, own).await?;
-            let Some(after) = judge(resource)? else { return Ok(()) };
+            // Check the permission first: validation compares new passwords with those in use, so
+            // its error would tell an unauthorized caller which guess is right.
+            check_granted(call, permissions, id).await?;
+            let Some(after) = validate(resource)? else { return Ok(()) };
             return check_certificates(&call.context, config, after).await;
         }
-        once.and_then(|()| judge(resource))?;
-        check_granted(call, rows, own).await
+
+        validate(resource)?;
+        check_granted(call, permissions, id).await
     };
-    let mut judged = Vec::with_capacity(resources.len());
+
+    let mut results = Vec::with_capacity(resources.len());
     for resource in resources {
-        judged.push(judge(resource).await);
+        results.push(check_resource(resource).await);
     }
-    judged
+    results
 }
 
-/// Refuses TLS settings that the listeners would not take: stored, they would take effect at the next start.
+/// Refuses TLS settings that the open listeners would reject. If such settings were stored, they
+/// would take effect at the next start.
 async fn check_certificates(
     context: &Context,
     before: &Arc<Config>,
@@ -107,50 +121,66 @@ async fn check_certificates(
     if before.dynamic_protection() == after.dynamic_protection() {
         return Ok(());
     }
-    let listeners = context.listeners.lock().clone().into_iter();
-    let open = listeners.filter_map(|(name, one)| Some((name, one.upgrade()?.load_full())));
+
+    let listeners = context.listeners.lock().clone();
+    let open: Vec<_> = listeners
+        .into_iter()
+        .filter_map(|(name, security)| Some((name, security.upgrade()?.load_full())))
+        .collect();
     let before = before.clone();
-    let open = open.collect::<Vec<_>>();
-    let checked = spawn_blocking(move || changes::check_certificates(&before, &after, &open));
-    let checked = checked.await.map_err(|_| ApiError::from(ErrorCode::UnknownServerError))?;
-    checked.map_err(|why| dynamic::refused_by_component(&why))
+    spawn_blocking(move || changes::check_certificates(&before, &after, &open))
+        .await
+        .map_err(|_| ApiError::from(ErrorCode::UnknownServerError))?
+        .map_err(|why| dynamic::refused_by_component(&why))
 }
 
-/// Forwards the resources that have no error and no result yet. Returns the results of all, in the request's order.
-/// `refused` makes the result of a resource with an error.
-pub(super) async fn pass_on<R: Clone, A>(
+/// Forwards the resources that are not settled yet through `ask`, and returns the results of all
+/// resources in the request's order.
+///
+/// `local_results` has an entry for each resource: an error, a finished result, or `Ok(None)` if
+/// the resource is for the controller. `refused` makes the result of a resource with an error.
+pub(super) async fn forward_remaining<R: Clone, A>(
     resources: &[R],
-    judged: Vec<Result<Option<A>, ApiError>>,
+    local_results: Vec<Result<Option<A>, ApiError>>,
     ask: impl AsyncFnOnce(Vec<R>) -> Result<Vec<A>, ErrorCode>,
     refused: impl Fn(&R, &ApiError) -> A,
 ) -> Vec<A> {
-    let waits = |(_, judgement): &(&R, &Result<Option<A>, ApiError>)| matches!(judgement, Ok(None));
-    // The controller's results are in request order, so they fill in the forwarded resources one by one.
-    let passed_on: Vec<R> =
-        resources.iter().zip(&judged).filter(waits).map(|(r, _)| r.clone()).collect();
-    let answers = if passed_on.is_empty() { Ok(Vec::new()) } else { ask(passed_on).await };
-    let (answers, refusal) = match answers {
+    let to_forward: Vec<R> = resources
+        .iter()
+        .zip(&local_results)
+        .filter(|(_, result)| matches!(result, Ok(None)))
+        .map(|(resource, _)| resource.clone())
+        .collect();
+    let answers = if to_forward.is_empty() { Ok(Vec::new()) } else { ask(to_forward).await };
+    let (answers, error_if_unanswered) = match answers {
         Ok(answers) => {
             (answers, invalid_request("the controller returned no result for this resource"))
         }
         Err(code) => (Vec::new(), ApiError::from(code)),
     };
+
+    // The controller's results are in request order, so they fill in the forwarded resources one by
+    // one.
     let mut answers = answers.into_iter();
-    let settle = |(resource, judgement)| match judgement {
-        Ok(Some(answer)) => answer,
-        Ok(None) => answers.next().unwrap_or_else(|| refused(resource, &refusal)),
-        Err(error) => refused(resource, &error),
-    };
-    resources.iter().zip(judged).map(settle).collect()
+    resources
+        .iter()
+        .zip(local_results)
+        .map(|(resource, result)| match result {
+            Ok(Some(answer)) => answer,
+            Ok(None) => answers.next().unwrap_or_else(|| refused(resource, &error_if_unanswered)),
+            Err(error) => refused(resource, &error),
+        })
+        .collect()
 }
 
-/// Checks the caller's permission. `rows` are for the cluster, topics and groups, in this order.
+/// Checks the caller's permission for a resource. `permissions` are those for the cluster, topics
+/// and groups, in this order.
 pub(super) async fn check_granted(
     call: &Call,
-    rows: [&Permission; 3],
+    permissions: [&Permission; 3],
     (kind, name): Id<'_>,
 ) -> Result<(), ApiError> {
-    let [cluster, topic, group] = rows;
+    let [cluster, topic, group] = permissions;
     let granted = match ResourceType(kind) {
         ResourceType::TOPIC => call.check(topic, name).await,
         ResourceType::GROUP => call.check(group, name).await,
@@ -168,10 +198,10 @@ pub(super) struct Change<'a> {
 
 /// Refuses a resource that is named more than once.
 fn check_once(
-    named: &HashMap<NormalizedId<'_>, usize>,
+    occurrences: &HashMap<NormalizedId<'_>, usize>,
     resource: NormalizedId<'_>,
 ) -> Result<(), ApiError> {
-    match named.get(&resource) {
+    match occurrences.get(&resource) {
         None | Some(1) => Ok(()),
         Some(_) => Err(invalid_request("Each resource must appear at most once.")),
     }
@@ -208,11 +238,11 @@ pub(super) fn check_type(kind: ResourceType) -> Result<(), ApiError> {
 
 /// Refuses changes for other nodes.
 pub(super) fn check_node(config: &Config, name: &str) -> Result<(), ApiError> {
-    let own = config.node_id();
+    let node_id = config.node_id();
     match name.parse::<NodeId>() {
-        Ok(id) if id == own => Ok(()),
+        Ok(id) if id == node_id => Ok(()),
         Ok(_) => Err(invalid_request(format!(
-            "Unexpected broker id, expected {own}, but received {name}"
+            "Unexpected broker id, expected {node_id}, but received {name}"
         ))),
         Err(_) => {
             Err(invalid_request(format!("A node is named by its id, and {name} is not a number")))
@@ -226,8 +256,10 @@ pub(super) fn validates_broker_settings(call: &Call) -> bool {
     call.session.kind == ListenerKind::Broker
 }
 
-/// Whether a request sets TLS settings of this very node. A controller can try those, and so it does. Deletions
-/// alone always pass there: they are the way back for a broker that is cut off.
+/// Whether the keys in `set` include a TLS setting, and `name` is this node's id.
+///
+/// A controller can validate its own TLS settings, unlike those of brokers. Callers leave deleted
+/// keys out of `set`, because a deletion is the way back for a broker that is cut off.
 pub(super) fn sets_own_tls<'a>(
     config: &Config,
     name: &str,
@@ -237,7 +269,8 @@ pub(super) fn sets_own_tls<'a>(
     name.parse() == Ok(config.node_id()) && set.any(is_tls)
 }
 
-/// Validates changes of this broker's settings, or without a name, of the defaults for all brokers.
+/// Validates changes of this broker's settings, or, if `name` is empty, of the defaults for all
+/// brokers. Returns the configuration that would result.
 pub(super) fn validate_broker_changes(
     config: &Config,
     image: &Image,
@@ -247,6 +280,7 @@ pub(super) fn validate_broker_changes(
     if !name.is_empty() {
         check_node(config, name)?;
     }
+
     let current = image
         .configs
         .get(ResourceType::BROKER, name)
@@ -260,11 +294,15 @@ pub(super) fn validate_broker_changes(
         }
         let default = dynamic::default_list(dynamic::Owner::Broker, key);
         let value = change.value.unwrap_or_default();
-        match change.operation.apply(after.get(key).map(String::as_str), default, value) {
-            Some(value) => drop(after.insert(key.to_owned(), value)),
-            None => drop(after.remove(key)),
+        if let Some(value) =
+            change.operation.apply(after.get(key).map(String::as_str), default, value)
+        {
+            after.insert(key.to_owned(), value);
+        } else {
+            after.remove(key);
         }
     }
+
     validate_dynamic_settings(config, &after, !name.is_empty())
 }
 
@@ -280,6 +318,7 @@ pub(super) fn validate_dynamic_settings(
     Ok(after)
 }
 
+/// Refuses to append to or subtract from a setting that is not a list.
 fn check_list(key: &str, operation: Operation) -> Result<(), ApiError> {
     if dynamic::is_list(dynamic::Owner::Broker, key) {
         return Ok(());
@@ -302,18 +341,19 @@ pub(super) fn validate_loggers(
     name: &str,
     changes: &[Change<'_>],
 ) -> Result<(), ApiError> {
-    let own = config.node_id();
+    let node_id = config.node_id();
     match name.parse::<NodeId>() {
-        Ok(id) if id != own => {
+        Ok(id) if id != node_id => {
             return Err(invalid_request(format!(
-                "Unexpected node id. Expected {own}, but received {id}"
+                "Unexpected node id. Expected {node_id}, but received {id}"
             )));
         }
         _ => check_node(config, name)?,
     }
-    let known = logging::levels();
+
+    let levels = logging::levels();
     for change in changes {
-        dynamic::validate_logger(&known, change.name, change.operation, change.value)?;
+        dynamic::validate_logger(&levels, change.name, change.operation, change.value)?;
     }
     Ok(())
 }

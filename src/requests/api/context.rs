@@ -79,18 +79,18 @@ use vltava_transactions::machine::TransactionMachine;
 use vltava_network::transport::Offers;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
-/// One connection.
+/// The state of one connection, which its requests share.
 #[derive(Debug)]
 pub struct Session {
-    /// The name of the listener.
+    /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
-    /// The kind of the listener.
+    /// Whether that listener is a broker's or a controller's.
     pub kind: ListenerKind,
-    /// The peer.
+    /// The address and port of the other end.
     pub peer: SocketAddr,
     /// The peer's address as Java writes it.
     pub host: String,
-    /// The peer's identity, or its login.
+    /// The peer's identity, or the progress of its login.
     pub authentication: Authentication,
     /// The client's software name and version, from its ApiVersions request.
     pub software: OnceLock<(String, String)>,
@@ -107,7 +107,8 @@ pub struct Session {
     /// Whether the last request was too large to be started within one time slice. If so, the next request waits until
     /// all batches of that one are handed to their partitions.
     pub is_long: AtomicBool,
-    /// A large response to a long request holds a clone until it is sent.
+    /// A large response to a long request holds a clone until it is sent, so the count of
+    /// references tells whether the connection has such a response.
     pub long_response: Arc<()>,
     /// The bytes of the last request that wait to be uploaded in a shared diskless object. They count towards
     /// `diskless.buffer.bytes` instead of the request memory.
@@ -119,15 +120,16 @@ pub struct Session {
     /// The session for all further requests, once a broker has declared that it sends them on behalf of one of its
     /// clients.
     pub successor: OnceLock<Arc<Self>>,
-    /// Whether this is such a successor.
+    /// Whether this session is the `successor` of another one.
     pub is_on_behalf: bool,
     /// The socket, only on a node of `vltava dev --test`: its faults are for clients that are still connected.
     pub watched: Weak<tokio::net::TcpStream>,
-    /// The counts of the client, from its first request after the login on.
+    /// The client's counters for `vltava clients`. Set at the first request after the login.
     pub usage: OnceLock<Connected>,
     /// The client's search for a coordinator, in a cluster that has taken part in a switch.
     pub search: Mutex<super::moved::Search>,
-    /// The link that takes the connection over after the current response, and the address of the peer's broker.
+    /// The mirror link that takes the connection over after the current response, and the address
+    /// of the peer's broker.
     pub offer: OnceLock<Box<(Arc<Offers>, String)>>,
 }
 
@@ -162,7 +164,7 @@ impl Mute {
     pub(crate) fn hold(&self, time: Duration) {
         let end = Instant::now() + time;
         let mut until = self.until.lock();
-        *until = Some(until.map_or(end, |known| known.max(end)));
+        *until = Some(until.map_or(end, |current| current.max(end)));
         self.on.store(true, Ordering::Release);
     }
 
@@ -182,7 +184,7 @@ impl Session {
     }
 
     /// Whether the connection came through a controller listener.
-    pub(crate) fn is_controllers(&self) -> bool {
+    pub(crate) fn is_on_controller_listener(&self) -> bool {
         self.kind == ListenerKind::Controller
     }
 
@@ -195,7 +197,7 @@ impl Session {
     ///
     /// # Errors
     /// The id is too long to be stored with a group member.
-    pub(super) fn known_as(&self, client_id: &[u8]) -> Result<Arc<str>, DecodeError> {
+    pub(super) fn intern_client_id(&self, client_id: &[u8]) -> Result<Arc<str>, DecodeError> {
         if let Some(first) = self.client_id.get()
             && first.as_bytes() == client_id
         {
@@ -210,7 +212,7 @@ impl Session {
     }
 }
 
-/// One request.
+/// One request, as its handler sees it: the header, the connection and the node.
 pub struct Call {
     /// The node's shared state.
     pub context: Arc<Context>,
@@ -222,7 +224,7 @@ pub struct Call {
     pub version: i16,
     /// The id by which the client matches responses with requests.
     pub correlation_id: i32,
-    /// The client id.
+    /// The client id from the request's header, which may be null.
     pub client_id: Option<Arc<str>>,
     /// Measures the thread time of the request; none if no quota needs it.
     pub(crate) meter: Option<Arc<Meter>>,
@@ -238,7 +240,8 @@ pub(crate) struct Head {
 }
 
 impl Call {
-    /// The same request, for work that may outlive the handler's borrow. Its time is not measured.
+    /// Copies the call, for work that may outlive the handler's borrow. The copy's time is not
+    /// measured.
     pub(super) fn copy(&self) -> Self {
         Self {
             context: self.context.clone(),
@@ -292,7 +295,7 @@ impl Call {
     }
 
     /// The host, port and rack of a broker, on the listener that the caller connected to.
-    pub(super) fn way_to(
+    pub(super) fn broker_address(
         &self,
         image: &Image,
         broker: NodeId,
@@ -326,7 +329,8 @@ pub trait MirrorService: Any + Send + Sync {
         request: IncrementalAlterConfigsRequest,
     ) -> Answering<'a, IncrementalAlterConfigsResponse>;
 
-    /// A connection to the source of a link, for the clients that are sent on.
+    /// Returns a connection to the source cluster of `link`, which is asked on behalf of the
+    /// clients that are redirected there.
     fn connect<'a>(
         &'a self,
         context: &'a Context,
@@ -340,9 +344,10 @@ pub struct Context {
     pub node_id: NodeId,
     /// The cluster's id; empty while the node waits to format its disk.
     pub cluster_id: String,
-    /// The node's stage, which others ask for before they format a disk or stop.
+    /// How far the node is with starting or stopping. Other nodes ask for it before they format a
+    /// disk or stop.
     pub stage: Mutex<Stage>,
-    /// The clock.
+    /// The source of wall-clock and monotonic time.
     pub clock: Clock,
     /// The node's configuration, dynamic values included.
     pub config: Arc<ArcSwap<Config>>,
@@ -390,11 +395,12 @@ pub struct Context {
     pub lost_topics: LostTopics,
     /// What the tenants use on this broker.
     pub tenants: super::tenants::Tenants,
-    /// The `ListenerSpec` of each listener that serves now, by name, for the connections that a link opens.
+    /// The `ListenerSpec` of each running listener, by name. A mirror link needs it to serve
+    /// requests on a connection that the link has opened.
     pub serving: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>>,
     /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
     pub notices: Mutex<Vec<String>>,
-    /// The conditions that the node finds by looking ahead.
+    /// The latest results of the node's periodic health checks.
     pub outlook: super::outlook::Board,
     /// The group coordinator's shards.
     pub groups: Shards<GroupMachine>,
@@ -406,7 +412,7 @@ pub struct Context {
     pub share_persister: Persister,
     /// The share partitions that this node leads.
     pub share_partitions: SharePartitions,
-    /// Metrics.
+    /// The node's counters and histograms.
     pub metrics: Arc<Metrics>,
     /// The security in force for each listener that is open, by its name.
     pub listeners: Mutex<BTreeMap<String, Weak<ArcSwap<ListenerSecurity>>>>,
@@ -440,7 +446,7 @@ impl Context {
         self.image.load_full()
     }
 
-    /// A request to the controller on behalf of this node.
+    /// The context of a request that this node sends to the controller on its own behalf.
     pub(crate) fn own_request(&self, version: i16, timeout_ms: Millis) -> RequestContext {
         let deadline = Some(self.clock.monotonic() + timeout_ms);
         RequestContext { version, deadline, ..RequestContext::default() }
@@ -448,7 +454,7 @@ impl Context {
 
     /// The node that clients are told is the controller. Any broker will do, because all forward requests to the
     /// controller.
-    pub(crate) fn some_controller(&self) -> NodeId {
+    pub(crate) fn advertised_controller(&self) -> NodeId {
         let image = self.image.load();
         if image.cluster.is_alive(self.node_id) {
             return self.node_id;

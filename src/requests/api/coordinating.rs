@@ -17,8 +17,8 @@ use vltava_replicas::partition::machine::Proposal;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 impl Context {
-    /// Whether this node still leads a partition of a coordinators' topic. False also if that cannot be found out.
-    /// `partition` is none while the topic does not exist.
+    /// Whether this node still leads `partition` of the coordinators' `topic`. Returns `false` also
+    /// if that cannot be found out. `partition` is `None` while the topic does not exist.
     pub(crate) async fn still_coordinates(
         &self,
         topic: &str,
@@ -35,20 +35,26 @@ impl Context {
     /// could be elected.
     async fn is_confirmed(&self, id: &TopicIdPartition) -> bool {
         let image = self.image();
-        let known = image.topics.partition_by_id(id.topic_id, id.partition);
-        let Some(known) = known.filter(|known| !known.elr.is_empty()) else { return true };
-        let epoch_of = |node| image.cluster.broker(node).map_or(-1, |broker| broker.epoch);
+        let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
+            return true;
+        };
+        if partition.elr.is_empty() {
+            return true;
+        }
+
+        let broker_epoch = |node| image.cluster.broker(node).map_or(-1, |broker| broker.epoch);
         let unchanged = Proposal {
-            leader_epoch: known.leader_epoch,
-            partition_epoch: known.partition_epoch,
-            isr: known.isr.iter().map(|node| (*node, epoch_of(*node))).collect(),
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            isr: partition.isr.iter().map(|node| (*node, broker_epoch(*node))).collect(),
             inherited: None,
         };
         let proposals = std::iter::once((*id, &unchanged));
-        let request = request(self.node_id, epoch_of(self.node_id), proposals);
-        let answer = tokio::time::timeout(ANSWER_MAX, self.controller.send(request)).await;
-        answer.is_ok_and(|answer| {
-            answer.is_ok_and(|told| told.error_code == 0 && result_of(id, &told).is_ok())
-        })
+        let request = request(self.node_id, broker_epoch(self.node_id), proposals);
+
+        match tokio::time::timeout(ANSWER_MAX, self.controller.send(request)).await {
+            Ok(Ok(response)) => response.error_code == 0 && result_of(id, &response).is_ok(),
+            _ => false,
+        }
     }
 }

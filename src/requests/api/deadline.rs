@@ -32,13 +32,14 @@ impl Alarms {
     /// Makes sure that a task sleeps until the first deadline.
     fn arm(&mut self) {
         let Some((&(first, _), _)) = self.waiting.first_key_value() else { return };
-        if let Some((at, sleeper)) = &self.sleeper {
+        if let Some((wakes_at, sleeper)) = &self.sleeper {
             // The timer task can have finished without waking anybody only if its runtime has ended.
-            if *at <= first && !sleeper.is_finished() {
+            if *wakes_at <= first && !sleeper.is_finished() {
                 return;
             }
             sleeper.abort();
         }
+
         let sleeper = vltava_runtime::task::spawn(async move {
             tokio::time::sleep_until(first).await;
             ALARMS.with_borrow_mut(Self::ring);
@@ -65,15 +66,19 @@ struct Alarm {
 }
 
 impl Alarm {
+    /// Returns `Ready` once the deadline has passed. Until then, keeps the task's waker registered.
     fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
         // The timer removes an alarm when it is due, so only the first poll needs the clock.
         let is_due = match self.ticket {
-            Some(ticket) => !ALARMS.with_borrow(|it| it.waiting.contains_key(&(self.at, ticket))),
+            Some(ticket) => {
+                !ALARMS.with_borrow(|alarms| alarms.waiting.contains_key(&(self.at, ticket)))
+            }
             None => Instant::now() >= self.at,
         };
         if is_due {
             return Poll::Ready(());
         }
+
         ALARMS.with_borrow_mut(|alarms| {
             let ticket = *self.ticket.get_or_insert_with(|| {
                 alarms.next_ticket += 1;
@@ -96,10 +101,10 @@ impl Drop for Alarm {
     }
 }
 
-/// The result of `work`, or none if the deadline comes first.
-pub(super) async fn until<T>(at: Instant, work: impl Future<Output = T>) -> Option<T> {
+/// Returns the result of `work`, or `None` if `deadline` comes first.
+pub(super) async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
-    let mut alarm = Alarm { at, ticket: None };
+    let mut alarm = Alarm { at: deadline, ticket: None };
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(done) => Poll::Ready(Some(done)),
         Poll::Pending => alarm.poll(cx).map(|()| None),

@@ -18,14 +18,14 @@ impl<T: 'static> Decision<T> {
     /// The result, if it needs no waiting.
     pub(crate) fn known(self) -> Option<T> {
         match self {
-            Self::Known(known) => Some(known),
+            Self::Known(result) => Some(result),
             Self::Asked(_) => None,
         }
     }
 
     pub(crate) fn map<U>(self, change: impl FnOnce(T) -> U + 'static) -> Decision<U> {
         match self {
-            Self::Known(known) => Decision::Known(change(known)),
+            Self::Known(result) => Decision::Known(change(result)),
             Self::Asked(answer) => Decision::Asked(Box::pin(async move { change(answer.await) })),
         }
     }
@@ -36,7 +36,7 @@ impl<T: Clone + Unpin> Future for Decision<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         match self.get_mut() {
-            Self::Known(known) => Poll::Ready(known.clone()),
+            Self::Known(result) => Poll::Ready(result.clone()),
             Self::Asked(answer) => answer.as_mut().poll(cx),
         }
     }

@@ -7,10 +7,10 @@ use std::hash::Hash;
 use vltava_protocol::types::PartitionId;
 
 /// Removes elements with the same `key` as an earlier one.
-pub(super) fn keep_first<T, K: Eq + Hash>(named: &mut Vec<T>, key: impl Fn(&T) -> K) {
-    if named.len() > 1 {
-        let mut seen = HashSet::with_capacity(named.len());
-        named.retain(|one| seen.insert(key(one)));
+pub(super) fn keep_first<T, K: Eq + Hash>(elements: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    if elements.len() > 1 {
+        let mut seen = HashSet::with_capacity(elements.len());
+        elements.retain(|element| seen.insert(key(element)));
     }
 }
 

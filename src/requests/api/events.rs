@@ -1,15 +1,16 @@
 //! Answers a question about the cluster's history with the events that its sender may see.
 //!
-//! | an event of | needs |
-//! |---|---|
-//! | topics or a group | `Describe` on each, and for a setting `DescribeConfigs` too. Other topics are left out |
-//! | anything else | the same on the cluster. With that, nodes and leaders show even without their topics' names |
+//! An event about topics or a group needs `Describe` on each of them, and a changed setting needs
+//! `DescribeConfigs` too. The topics that the sender may not see are left out of the event.
+//!
+//! Any other event needs the same permissions on the cluster. A sender who has them also sees the
+//! events about nodes and leaders whose topics are all hidden, without the topics' names.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use super::context::Call;
-use super::permissions::{self as rows, Permission};
+use super::permissions::{self, Permission};
 use vltava_protocol::calendar::iso;
 use vltava_protocol::events::{Answer, Class, Event, HIDDEN, Kind, Question};
 use vltava_protocol::json::decode;
@@ -27,22 +28,25 @@ impl Call {
     }
 }
 
-/// The caller's permissions on one type of resource, each of them checked once.
+/// Checks the caller's permissions on one type of resource, and remembers the results.
 struct Rights<'a> {
     call: &'a Call,
     /// `Describe` and `DescribeConfigs`.
-    rows: [&'static Permission; 2],
-    known: [HashMap<String, bool>; 2],
+    permissions: [&'static Permission; 2],
+    /// For each of `permissions`, the results so far by the name of the resource.
+    decided: [HashMap<String, bool>; 2],
 }
 
 impl Rights<'_> {
+    /// Whether the caller may see events of `kind` about the resource `name`.
     async fn allow(&mut self, name: &str, kind: &Kind) -> bool {
-        let needed = if matches!(kind, Kind::Setting | Kind::Other(_)) { 2 } else { 1 };
-        for (row, known) in self.rows.iter().zip(&mut self.known).take(needed) {
-            if !known.contains_key(name) {
-                known.insert(name.to_owned(), self.call.may(row, name).await);
+        let needs_configs = matches!(kind, Kind::Setting | Kind::Other(_));
+        let needed = if needs_configs { 2 } else { 1 };
+        for (permission, decided) in self.permissions.iter().zip(&mut self.decided).take(needed) {
+            if !decided.contains_key(name) {
+                decided.insert(name.to_owned(), self.call.may(permission, name).await);
             }
-            if !known[name] {
+            if !decided[name] {
                 return false;
             }
         }
@@ -50,31 +54,38 @@ impl Rights<'_> {
     }
 }
 
+/// Returns the events that match `question` and that the caller may see, oldest first. The answer's
+/// `gaps` explain to the user what may be missing.
 pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     let history = &call.context.history;
     let mut answer = Answer { is_current: history.refresh(REFRESH_MAX).await, ..Answer::default() };
     let mut rights = [
-        [&rows::EVENTS, &rows::EVENTS_OF_CONFIGS],
-        [&rows::TOPIC_EVENTS, &rows::TOPIC_CONFIG_EVENTS],
-        [&rows::GROUP_EVENTS, &rows::GROUP_CONFIG_EVENTS],
+        [&permissions::EVENTS, &permissions::EVENTS_OF_CONFIGS],
+        [&permissions::TOPIC_EVENTS, &permissions::TOPIC_CONFIG_EVENTS],
+        [&permissions::GROUP_EVENTS, &permissions::GROUP_CONFIG_EVENTS],
     ]
-    .map(|rows| Rights { call, rows, known: Default::default() });
-    let stored = history.since(question.since).into_iter();
+    .map(|permissions| Rights { call, permissions, decided: Default::default() });
+
     let mut lacks_groups = false;
-    let mut wanted = Vec::from_iter(stored.filter_map(|json| {
-        let event: Event = decode(&*json).ok()?;
+    let mut wanted = Vec::new();
+    for json in history.since(question.since) {
+        let Ok(event) = decode::<Event>(&*json) else { continue };
         lacks_groups |= event.is_private && event.group == HIDDEN;
-        is_wanted(&event, question).then_some(((event.time, event.run, event.number), json))
-    }));
+        if is_wanted(&event, question) {
+            wanted.push(((event.time, event.run, event.number), json));
+        }
+    }
     if lacks_groups {
         let text = "Groups are encrypted, so their events from before a restart have no names.";
         answer.gaps.push(text.to_owned());
     }
+
+    // Begin with the latest event, so that an answer that is too large loses the oldest ones.
     wanted.sort_unstable();
     let mut bytes = 0;
     for ((time, ..), json) in wanted.into_iter().rev() {
         let Ok(event) = decode(&*json) else { continue };
-        let Some(event) = visible(event, question, &mut rights).await else { continue };
+        let Some(event) = redact(event, question, &mut rights).await else { continue };
         bytes += json.len();
         if bytes > ANSWER_BYTES_MAX {
             let until = iso(time / 1_000 + 1);
@@ -86,8 +97,11 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
         answer.events.push(event);
     }
     answer.events.reverse();
+
+    // The gaps in the history of single nodes are only for callers who may describe the cluster.
     let mut nodes = BTreeSet::new();
-    if !rights[0].allow(CLUSTER_NAME, &Kind::Node).await {
+    let [cluster_rights, ..] = &mut rights;
+    if !cluster_rights.allow(CLUSTER_NAME, &Kind::Node).await {
         let text = "This user lacks Describe on the cluster, and sees only the events of its own topics and groups.";
         answer.gaps.push(text.to_owned());
     } else if answer.is_current {
@@ -102,22 +116,28 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     answer
 }
 
+/// Whether `event` passes the filters of `question`.
 fn is_wanted(event: &Event, question: &Question) -> bool {
+    // A gap may be noticed long after it has begun.
+    if event.kind == Kind::Gap {
+        return true;
+    }
+
     let is_user =
         |user: &String| *user == event.user || event.user.strip_prefix("User:") == Some(user);
-    let has_names = question
+    question
         .topic
         .as_ref()
-        .is_none_or(|it| event.topics.contains_key(it) || event.lacks_topics())
+        .is_none_or(|topic| event.topics.contains_key(topic) || event.lacks_topics())
         && question.group.as_ref().is_none_or(|group| *group == event.group)
         && question.broker.is_none_or(|id| event.brokers.contains(&id))
-        && question.user.as_ref().is_none_or(is_user);
-    // A gap may be noticed long after it has begun.
-    event.kind == Kind::Gap || (has_names && question.until.is_none_or(|until| event.time <= until))
+        && question.user.as_ref().is_none_or(is_user)
+        && question.until.is_none_or(|until| event.time <= until)
 }
 
-/// The event as the caller may see it.
-async fn visible(
+/// Removes from `event` the topics that the caller may not see or has not asked for. Returns `None`
+/// if the whole event is hidden. `rights` are for the cluster, topics and groups, in this order.
+async fn redact(
     mut event: Event,
     question: &Question,
     rights: &mut [Rights<'_>; 3],
@@ -127,18 +147,24 @@ async fn visible(
     if has_group && !groups.allow(&event.group, &event.kind).await {
         return None;
     }
+
     let sees_cluster = cluster.allow(CLUSTER_NAME, &event.kind).await;
-    // The texts of these may have further names.
+    // The texts of these kinds may contain further names, which cannot be checked.
     if matches!(event.kind, Kind::Condition | Kind::Other(_)) && !sees_cluster {
         return None;
     }
     if event.topics.is_empty() {
         return (has_group || sees_cluster || event.kind == Kind::Gap).then_some(event);
     }
-    let is_of_cluster = sees_cluster && event.class() == Class::Decisions && event.change.is_none();
-    let stays = is_of_cluster && (question.topic.is_none() || event.lacks_topics());
+
+    // A decision of the cluster itself, such as an election, is shown even if all its topics are
+    // hidden.
+    let is_cluster_decision =
+        sees_cluster && event.class() == Class::Decisions && event.change.is_none();
+    let is_shown_without_topics =
+        is_cluster_decision && (question.topic.is_none() || event.lacks_topics());
     for (name, partitions) in std::mem::take(&mut event.topics) {
-        if question.topic.as_ref().is_none_or(|it| *it == name)
+        if question.topic.as_ref().is_none_or(|topic| *topic == name)
             && topics.allow(&name, &event.kind).await
         {
             event.topics.insert(name, partitions);
@@ -146,8 +172,9 @@ async fn visible(
             event.more += partitions.len();
         }
     }
+
     if event.topics.is_empty() {
-        return (stays && event.more > 0).then_some(event);
+        return (is_shown_without_topics && event.more > 0).then_some(event);
     }
     if question.topic.is_some() || !sees_cluster {
         event.forget_unnamed();

@@ -24,7 +24,8 @@ const TIMEOUT_MS: i32 = 30_000;
 /// The longest wait for the metadata to show a committed change. The publisher may be restarting.
 const SHOWN_WITHIN: Duration = Duration::from_millis(500);
 
-/// Asks the active controller, for as long as `timeout_ms`.
+/// Sends `request` to the active controller, and retries for `timeout_ms`, or by default for
+/// [`TIMEOUT_MS`].
 pub async fn ask<E>(
     call: &Call,
     request: E,
@@ -48,11 +49,14 @@ where
 {
     let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS).max(0);
     let context = RequestContext { mutations, ..call.controller_context(Some(timeout_ms)) };
-    ask_in(call, request, timeout_ms, context).await
+    ask_with_context(call, request, timeout_ms, context).await
 }
 
-/// Like `ask`, for a change of settings that may lift the masked tags `visible_tags`. A controller on another node
-/// finds those itself.
+/// Like `ask`, for a change of settings.
+///
+/// `visible_tags` are the tags whose masks the caller may lift, and `may_sync_mirror` tells whether
+/// it may give a mirrored topic the settings of its source. Only a controller on this node gets
+/// these two; a remote one finds them itself.
 pub(super) async fn ask_for_settings<E>(
     call: &Call,
     request: E,
@@ -67,10 +71,11 @@ where
         may_sync_mirror,
         ..call.controller_context(Some(TIMEOUT_MS))
     };
-    ask_in(call, request, TIMEOUT_MS, context).await
+    ask_with_context(call, request, TIMEOUT_MS, context).await
 }
 
-async fn ask_in<E>(
+/// Sends `request` to the active controller. `context` is for a controller on this node.
+async fn ask_with_context<E>(
     call: &Call,
     request: E,
     timeout_ms: i32,
@@ -147,8 +152,8 @@ async fn until_shown(call: &Call) {
     }
     let committed = call.context.quorum.high_watermark() - 1;
     let mut shown = call.context.shown.subscribe();
-    let shows = shown.wait_for(|offset| *offset >= committed);
-    if tokio::time::timeout(SHOWN_WITHIN, shows).await.is_err() {
+    let caught_up = shown.wait_for(|offset| *offset >= committed);
+    if tokio::time::timeout(SHOWN_WITHIN, caught_up).await.is_err() {
         tracing::debug!(
             committed,
             "responded before this broker's metadata included the committed change"

@@ -8,43 +8,52 @@ use vltava_client::partition::Target;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
 
-/// The end of the records that consumers can read, for each of `partitions`. Each leader is asked once.
+/// Returns the high watermark of each of `partitions`. Each other leader is asked once.
 pub(super) async fn latest_offsets(
     call: &Call,
     partitions: &[TopicIdPartition],
 ) -> BTreeMap<TopicIdPartition, Result<Offset, ErrorCode>> {
     let image = call.context.image();
-    let mut found = BTreeMap::new();
+    let mut results = BTreeMap::new();
     let mut elsewhere: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
+
     for id in partitions {
         let registered = image.topics.partition_by_id(id.topic_id, id.partition);
-        match registered.map(|partition| partition.leader()) {
-            None => drop(found.insert(*id, Err(ErrorCode::UnknownTopicOrPartition))),
-            Some(None) => drop(found.insert(*id, Err(ErrorCode::LeaderNotAvailable))),
+        let result = match registered.map(|partition| partition.leader()) {
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+            Some(None) => Err(ErrorCode::LeaderNotAvailable),
             Some(Some(node)) if node == call.context.node_id => {
-                found.insert(*id, own(call, id).await);
+                local_high_watermark(call, id).await
             }
-            Some(Some(node)) => elsewhere.entry(node).or_default().push(*id),
-        }
+            Some(Some(node)) => {
+                elsewhere.entry(node).or_default().push(*id);
+                continue;
+            }
+        };
+        results.insert(*id, result);
     }
+
     for (node, partitions) in elsewhere {
         let request = offsets::request(partitions.iter().map(|id| {
             let name = image.topics.name(id.topic_id).map(|name| &**name).unwrap_or_default();
             (Target::new(name, id.partition), LATEST)
         }));
         let response = call.context.brokers.ask(node, &request).await;
+
+        // Every partition starts with an error, which stays if the response leaves the partition
+        // out.
         let code = response.as_ref().err().copied().unwrap_or(ErrorCode::UnknownServerError);
-        found.extend(partitions.iter().map(|id| (*id, Err(code))));
+        results.extend(partitions.iter().map(|id| (*id, Err(code))));
         for (place, offset) in response.into_iter().flat_map(offsets::listed) {
             let Some(topic_id) = image.topics.id(&place.topic) else { continue };
             let id = TopicIdPartition { topic_id, partition: place.partition };
-            found.insert(id, offset.map_err(ErrorCode::from));
+            results.insert(id, offset.map_err(ErrorCode::from));
         }
     }
-    found
+    results
 }
 
-async fn own(call: &Call, id: &TopicIdPartition) -> Result<Offset, ErrorCode> {
+async fn local_high_watermark(call: &Call, id: &TopicIdPartition) -> Result<Offset, ErrorCode> {
     let replica = call.context.replica(id)?;
     replica.check_leader(-1)?;
     Ok(replica.view().await?.high_watermark())

@@ -1,10 +1,12 @@
 //! Runs the requests whose work grows with the cluster or with the request, on threads that carry no records.
 //!
-//! The client that has had the least time of these threads is next, however many connections each has.
+//! The client that has used the least time on these threads goes next, however many connections it
+//! has.
 //!
-//! The responses share a limit of memory (`response_memory`), but their size is known only afterwards. So a request
-//! that only reads always runs. If its response is large and finds no room, that is dropped, and the request runs once
-//! more when there is room. A change cannot be repeated, so it waits for room first.
+//! The responses share a limit of memory (`response_memory`), but their size is known only
+//! afterwards. So a request that only reads always runs. If its response is large and finds no
+//! room, the response is dropped, and the request runs again when there is room. A change cannot be
+//! repeated, so it waits for room first.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,7 +23,7 @@ use tokio::time::Instant;
 use super::answer::{Answer, Pending};
 use super::clients::Usage;
 use super::context::Call;
-use super::handlers::metadata_of_all::is_asked;
+use super::handlers::metadata_of_all::asks_for_all_topics;
 use super::injected;
 use super::response_memory::{Charge, Need, ResponseMemory};
 use super::table::Row;
@@ -31,7 +33,8 @@ use vltava_runtime::task;
 
 /// A request of this size names hundreds of topics, groups or ACLs.
 const LARGE_REQUEST_BYTES: usize = 16 << 10;
-/// Commits and heartbeats should not wait behind descriptions of the cluster, so only those of this size do.
+/// The size from which commits and heartbeats count as long. It is higher, so that they rarely wait
+/// behind descriptions of the cluster.
 const HUGE_REQUEST_BYTES: usize = 64 << 10;
 
 /// What a long request does.
@@ -39,10 +42,12 @@ const HUGE_REQUEST_BYTES: usize = 64 << 10;
 pub(super) enum Work {
     /// Running it twice does no harm.
     Reading,
+    /// It may run only once.
     Change,
 }
 
-/// The work for a request with this `body`, if it may take more than a time slice.
+/// Classifies a request with this `body`. Returns `None` if it stays on its connection's thread,
+/// and the kind of its work if it may take more than a time slice.
 pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
     use ApiKey::*;
     let is_large = body.remaining() > LARGE_REQUEST_BYTES;
@@ -51,7 +56,7 @@ pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
         Produce | Fetch | JoinGroup | SyncGroup | ShareFetch | Envelope => None,
         // Replication must not wait behind clients.
         OffsetForLeaderEpoch => None,
-        Metadata => (is_large || is_asked(version, body)).then_some(Work::Reading),
+        Metadata => (is_large || asks_for_all_topics(version, body)).then_some(Work::Reading),
         DescribeAcls
         | DescribeClientQuotas
         | DescribeConfigs
@@ -80,14 +85,14 @@ pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
 
 /// A request in the queue.
 struct Job {
-    /// The room that it waits for.
+    /// The response memory that must be free before the job starts, if any.
     need: Option<Need>,
-    /// Begins the work on the thread that calls it, with that room.
+    /// Starts the work on the calling thread. It gets the memory that was reserved for `need`.
     begin: Box<dyn FnOnce(Option<Charge>) + Send>,
 }
 
-/// A long request.
-struct Asked {
+/// A long request, with the channel for its answer.
+struct LongRequest {
     client: Arc<Usage>,
     row: &'static Row,
     call: Call,
@@ -101,7 +106,9 @@ pub struct LongRequests {
     is_on: AtomicBool,
     /// The clients that wait, in the order of their turns, each with its requests.
     waiting: Mutex<VecDeque<(Arc<Usage>, VecDeque<Job>)>>,
-    /// The time that the latest client to get a turn had had. A client that was away is credited with no less.
+    /// The highest `long_ns` with which a client has got a turn. A client that joins the queue
+    /// starts with at least this value, so that a long absence does not give it many turns in a
+    /// row.
     level_ns: AtomicU64,
     memory: Arc<ResponseMemory>,
 }
@@ -144,9 +151,10 @@ impl LongRequests {
     /// The number of requests that wait for room for their responses.
     pub fn without_room(&self) -> usize {
         let waiting = self.waiting.lock();
-        let all =
-            waiting.iter().flat_map(|(client, jobs)| jobs.iter().map(move |job| (client, job)));
-        all.filter(|(client, job)| !self.may_run(client, job)).count()
+        waiting
+            .iter()
+            .map(|(client, jobs)| jobs.iter().filter(|job| !self.may_run(client, job)).count())
+            .sum()
     }
 
     fn may_run(&self, client: &Usage, job: &Job) -> bool {
@@ -155,7 +163,7 @@ impl LongRequests {
 
     fn push(&self, client: &Arc<Usage>, job: Job) {
         let mut waiting = self.waiting.lock();
-        match waiting.iter_mut().find(|(known, _)| Arc::ptr_eq(known, client)) {
+        match waiting.iter_mut().find(|(queued, _)| Arc::ptr_eq(queued, client)) {
             Some((_, jobs)) => jobs.push_back(job),
             None => {
                 client.long_ns.fetch_max(self.level_ns.load(Relaxed), Relaxed);
@@ -165,17 +173,18 @@ impl LongRequests {
         self.memory.changed.notify_waiters();
     }
 
-    /// The next job, with the room that it has waited for.
+    /// Takes the next job from the queue, and reserves the memory that it has waited for.
     fn next(&self) -> Option<(Job, Option<Charge>)> {
         let mut waiting = self.waiting.lock();
-        let able = waiting.iter().enumerate().filter_map(|(at, (client, jobs))| {
-            let first = jobs.iter().position(|job| self.may_run(client, job))?;
-            Some((client.long_ns.load(Relaxed), at, first))
+        let runnable = waiting.iter().enumerate().filter_map(|(client_index, (client, jobs))| {
+            let job_index = jobs.iter().position(|job| self.may_run(client, job))?;
+            Some((client.long_ns.load(Relaxed), client_index, job_index))
         });
-        let (had_ns, at, first) = able.min()?;
-        self.level_ns.fetch_max(had_ns, Relaxed);
-        let (client, mut jobs) = waiting.remove(at)?;
-        let job = jobs.remove(first)?;
+        let (used_ns, client_index, job_index) = runnable.min()?;
+        self.level_ns.fetch_max(used_ns, Relaxed);
+
+        let (client, mut jobs) = waiting.remove(client_index)?;
+        let job = jobs.remove(job_index)?;
         // Reserved at once: while this handler waits for something, the next job must not be given the same room.
         let room = job.need.map(|need| self.memory.charge(Some(&client), need.bytes));
         if !jobs.is_empty() {
@@ -195,37 +204,40 @@ impl LongRequests {
     ) -> Pending {
         let (reply, answer) = oneshot::channel();
         let need = (work == Work::Change).then_some(Need { bytes: 0, is_urgent: true });
-        self.queue(Asked { client, row, call, body, reply }, need);
+        self.queue(LongRequest { client, row, call, body, reply }, need);
         Box::pin(async move { answer.await.unwrap_or(Answer::Close) })
     }
 
-    fn queue(self: &Arc<Self>, asked: Asked, need: Option<Need>) {
+    fn queue(self: &Arc<Self>, request: LongRequest, need: Option<Need>) {
         let this = self.clone();
-        let client = asked.client.clone();
-        let begin = Box::new(move |room| drop(task::spawn(this.answer(asked, room))));
+        let client = request.client.clone();
+        let begin = Box::new(move |room| drop(task::spawn(this.answer(request, room))));
         self.push(&client, Job { need, begin });
     }
 
-    async fn answer(self: Arc<Self>, mut asked: Asked, room: Option<Charge>) {
+    /// Runs `request` and sends its answer, or queues it again if the response finds no memory.
+    /// `room` is the memory that was reserved for it.
+    async fn answer(self: Arc<Self>, mut request: LongRequest, room: Option<Charge>) {
         // The copy has no meter, so a second run does not count for the client's quota.
-        let copy = asked.call.copy();
-        let call = std::mem::replace(&mut asked.call, copy);
+        let copy = request.call.copy();
+        let call = std::mem::replace(&mut request.call, copy);
         let mut answer = tokio::select! {
             biased;
-            () = asked.reply.closed() => return,
-            answer = run(&asked.client, asked.row, call, asked.body.clone()) => answer,
+            () = request.reply.closed() => return,
+            answer = run(&request.client, request.row, call, request.body.clone()) => answer,
         };
-        let connection = &asked.call.session.long_response;
+
+        let connection = &request.call.session.long_response;
         if let Answer::Frame(outgoing) = &mut answer
-            && let Err(need) = self.memory.admit(&asked.client, connection, room, outgoing)
+            && let Err(need) = self.memory.admit(&request.client, connection, room, outgoing)
         {
-            return self.queue(asked, Some(need));
+            return self.queue(request, Some(need));
         }
-        drop(asked.reply.send(answer));
+        drop(request.reply.send(answer));
     }
 }
 
-/// Decodes and answers a request. The time of the thread counts for the client and its quota.
+/// Decodes and answers a request. The time spent in polling it counts for the client and its quota.
 async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answer {
     let meter = call.meter.clone();
     let is_undecided = call.is_undecided.clone();
@@ -239,15 +251,23 @@ async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answ
             }
         }
     });
+
     poll_fn(|cx| {
         let began = Instant::now();
-        meter.iter().for_each(|meter| meter.enter());
+        if let Some(meter) = &meter {
+            meter.enter();
+        }
         let polled = answer.as_mut().poll(cx);
-        meter.iter().for_each(|meter| meter.leave());
+        if let Some(meter) = &meter {
+            meter.leave();
+        }
+
         let took = began.elapsed();
-        usage.worked(took);
+        usage.add_busy_time(took);
         usage.long_ns.fetch_add(took.as_nanos().try_into().unwrap_or(0), Relaxed);
-        if polled.is_pending() && is_undecided.as_ref().is_some_and(|it| it.load(Relaxed)) {
+
+        // A permission check that has got no answer from the policy server never returns.
+        if polled.is_pending() && is_undecided.as_ref().is_some_and(|flag| flag.load(Relaxed)) {
             Poll::Ready(Answer::Close)
         } else {
             polled

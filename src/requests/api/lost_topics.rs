@@ -1,7 +1,8 @@
 //! The topics that were deleted a moment ago, and that `vltava undo` can bring back.
 //!
-//! A transaction that has written to one cannot commit, so its batches get a final error at once. librdkafka would
-//! retry them, and if a namesake with fewer partitions appears meanwhile, it forgets them and never ends its commit.
+//! A transaction that has written to such a topic cannot commit, so its batches get a final error
+//! at once. librdkafka would retry them. If a topic with the same name and fewer partitions is
+//! created meanwhile, it forgets the batches and never ends its commit.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use vltava_protocol::types::{Millis, PartitionId};
 /// After this time a producer has learnt of the deletion.
 const LOST_MS: Millis = 60_000;
 
-/// For each name, the number of partitions and the time of the deletion. The limit for acts of undo bounds them.
+/// For the name of each such topic, its number of partitions and the time of its deletion. The map
+/// is bounded by the number of deletions that `vltava undo` keeps.
 #[derive(Debug, Default)]
 pub struct LostTopics(Mutex<HashMap<Arc<str>, (usize, Millis)>>);
 
@@ -25,23 +27,25 @@ impl LostTopics {
     /// Notes the deletions that have led to `image`.
     pub fn note(&self, image: &Image, changes: &Changes, now: Millis) {
         let deleted = changes.deleted_topics.values();
-        let kept = Vec::from_iter(deleted.filter(|it| undo::deleted(image, it.id).is_some()));
-        if !kept.is_empty() {
-            let mut all = self.0.lock();
-            all.retain(|_, (_, since)| now - *since < LOST_MS);
-            all.extend(kept.iter().map(|it| (it.name.clone(), (it.partitions.len(), now))));
+        let restorable =
+            Vec::from_iter(deleted.filter(|topic| undo::deleted(image, topic.id).is_some()));
+        if !restorable.is_empty() {
+            let mut lost = self.0.lock();
+            lost.retain(|_, (_, since)| now - *since < LOST_MS);
+            lost.extend(
+                restorable.iter().map(|topic| (topic.name.clone(), (topic.partitions.len(), now))),
+            );
         }
     }
 }
 
-/// The error for a transaction's batch whose partition does not exist. Newer clients than these need no help.
+/// Returns the error for a transaction's batch whose partition does not exist: a final error if the
+/// partition was deleted a moment ago. Clients with Produce version 11 or later need no such help.
 pub(super) fn refusal(call: &Call, topic: &str, partition: PartitionId) -> ErrorCode {
     let now = call.context.clock.monotonic();
-    let had_it = |(count, since): &(usize, Millis)| {
-        usize::try_from(partition).is_ok_and(|at| at < *count) && now - since < LOST_MS
-    };
-    match call.version < 11 && call.context.lost_topics.0.lock().get(topic).is_some_and(had_it) {
-        true => ErrorCode::InvalidTxnState,
-        false => ErrorCode::UnknownTopicOrPartition,
-    }
+    let was_just_deleted = call.version < 11
+        && call.context.lost_topics.0.lock().get(topic).is_some_and(|(count, since)| {
+            usize::try_from(partition).is_ok_and(|index| index < *count) && now - since < LOST_MS
+        });
+    if was_just_deleted { ErrorCode::InvalidTxnState } else { ErrorCode::UnknownTopicOrPartition }
 }

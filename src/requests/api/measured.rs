@@ -74,7 +74,7 @@ impl Measured {
     }
 
     /// Makes the request end with its connection once the handler sets `is_undecided`.
-    pub(super) fn unless(self, is_undecided: Option<Arc<AtomicBool>>) -> Self {
+    pub(super) fn close_if_undecided(self, is_undecided: Option<Arc<AtomicBool>>) -> Self {
         Self { is_undecided, ..self }
     }
 
@@ -86,7 +86,7 @@ impl Measured {
 
     /// Records when the request became ready to be started.
     pub(crate) fn set_ready_since(&mut self, since: Instant) {
-        self.queued_us = us(self.began.saturating_duration_since(since));
+        self.queued_us = micros(self.began.saturating_duration_since(since));
     }
 
     /// The API for the metrics.
@@ -111,14 +111,17 @@ impl Measured {
                 polled
             }
         };
+
         let Poll::Ready(answer) = polled else {
-            if self.is_undecided.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
+            // A permission check that has got no answer from the policy server never returns.
+            if self.is_undecided.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed)) {
                 return Poll::Ready(Answer::Close);
             }
             self.waited_from.get_or_insert_with(|| moment.now());
             return Poll::Pending;
         };
-        let since_began = |instant: Instant| us(instant.saturating_duration_since(self.began));
+
+        let since_began = |instant: Instant| micros(instant.saturating_duration_since(self.began));
         let took = Took {
             queued_us: self.queued_us,
             handled_us: since_began(moment.now()),
@@ -141,13 +144,13 @@ impl Measured {
         Poll::Ready(answer)
     }
 
-    /// Waits for this answer alone.
+    /// Waits for the answer, for a caller that has no connection to poll it.
     pub async fn answered(mut self, metrics: Arc<Metrics>) -> Answer {
         poll_fn(|cx| Pin::new(&mut self).get_mut().poll(cx, &metrics, &mut Moment::default())).await
     }
 }
 
-fn us(duration: Duration) -> u64 {
+fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 

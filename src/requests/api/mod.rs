@@ -157,14 +157,21 @@ pub enum Refusal {
 /// The memory limit for the elements of a request's arrays: a million of the largest. Records do not count.
 const ARRAYS_BYTES_MAX: usize = 64 << 20;
 
-/// That limit grows with a `socket.request.max.bytes` above its default of 100 MiB. Small frames cannot reach it.
+/// Returns the memory limit for the arrays of the request in `frame`.
+///
+/// The limit grows in proportion to a `socket.request.max.bytes` above its default of 100 MiB.
 fn arrays_bytes_max(context: &Context, frame: &[u8]) -> usize {
-    let allowed = (frame.len() > ARRAYS_BYTES_MAX >> 8)
-        .then(|| context.config.load().socket_request_max_bytes());
-    ARRAYS_BYTES_MAX.max(allowed.and_then(|it| usize::try_from(it).ok()).unwrap_or(0) / 100 * 64)
+    // A small frame cannot reach the limit, so it is spared the look at the configuration.
+    if frame.len() <= ARRAYS_BYTES_MAX >> 8 {
+        return ARRAYS_BYTES_MAX;
+    }
+    let request_bytes_max = context.config.load().socket_request_max_bytes();
+    ARRAYS_BYTES_MAX.max(usize::try_from(request_bytes_max).unwrap_or(0) / 100 * 64)
 }
 
-/// Checks that the connection and the node are in a state for this API.
+/// Checks that the connection's login allows the API `key`, and that the node can serve it.
+///
+/// A node that is not formatted yet serves only the APIs that are needed to ask for its state.
 fn admit(context: &Context, session: &Session, key: ApiKey, now: Instant) -> Result<(), Refusal> {
     use ApiKey::{ApiVersions, DescribeCluster, SaslAuthenticate, SaslHandshake};
     if !session.authentication.admits(key, now) {
@@ -185,15 +192,15 @@ fn admit(context: &Context, session: &Session, key: ApiKey, now: Instant) -> Res
 /// Produce is pipelined. Its effects are ordered by the partitions' inboxes, not by the responses, and a producer
 /// with five requests in flight would otherwise wait for one disk write after the other. So is a stream of fetches.
 pub(crate) fn is_pipelined(session: &Session, frame: &[u8]) -> bool {
-    let is = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
-    is(ApiKey::Produce) || (is(ApiKey::Fetch) && session.stream.is_on())
+    let is_api = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
+    is_api(ApiKey::Produce) || (is_api(ApiKey::Fetch) && session.stream.is_on())
 }
 
 /// A Produce request with a body of this size frees its memory when its batches are written, and so holds none while it
 /// waits for followers.
 const OWN_MEMORY_FROM: usize = 32 << 10;
 
-/// Whether `frame` is such a request. Its header is far smaller than that.
+/// Whether `frame` is a Produce request whose body certainly has [`OWN_MEMORY_FROM`] bytes.
 pub(crate) fn is_large_produce(frame: &[u8]) -> bool {
     frame.len() >= 2 * OWN_MEMORY_FROM && frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }
@@ -208,7 +215,7 @@ pub(crate) fn is_long_poll(session: &Session, frame: &[u8]) -> bool {
         && LONG_POLLS.iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()))
 }
 
-/// The API and the version of a request.
+/// Returns the row of the API table that serves the request in `frame`, and the request's version.
 fn find_row(
     context: &Context,
     session: &Session,
@@ -220,21 +227,31 @@ fn find_row(
     };
     let api_key = i16::from_be_bytes([k0, k1]);
     let version = i16::from_be_bytes([v0, v1]);
-    let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
-    let row = row.or_else(|| schemas::envelope::row(context, session, api_key));
-    Ok((row.ok_or(Refusal::Unsupported { api_key, version })?, version))
+
+    let row = ApiKey::from_code(api_key)
+        .and_then(|key| table::find(key, session.kind))
+        .or_else(|| schemas::envelope::row(context, session, api_key))
+        .ok_or(Refusal::Unsupported { api_key, version })?;
+    Ok((row, version))
 }
 
-/// Starts the request in `frame`, which arrived at `began`.
+/// Decodes the header of the request in `frame`, which arrived at `began`, and starts its handler.
+///
+/// The connection polls the result until the answer is ready.
+///
+/// # Errors
+/// The frame cannot be answered, and the connection must be closed.
 pub fn dispatch(
     context: &Arc<Context>,
     session: &Arc<Session>,
     frame: Bytes,
     began: Instant,
 ) -> Result<Measured, Refusal> {
+    // After a SaslHandshake of version 0, the login's messages come without a Kafka header.
     if session.authentication.expects_message() {
         return handlers::sasl::bare(context, session, frame, began);
     }
+
     let (row, version) = find_row(context, session, &frame)?;
     admit(context, session, row.key, began)?;
     let api_key = row.key.code();
@@ -244,13 +261,17 @@ pub fn dispatch(
     if !supported && row.key != ApiKey::ApiVersions {
         return Err(Refusal::Unsupported { api_key, version });
     }
+
     let arrays_bytes_max = arrays_bytes_max(context, &frame);
     let mut reader = Reader::within(frame, arrays_bytes_max);
     let header_version = if supported { row.key.request_header_version(version) } else { 1 };
-    let known_as = |client_id: &[u8]| session.known_as(client_id);
-    let (correlation_id, client_id) = RequestHeader::open(&mut reader, header_version, known_as)?;
+    let (correlation_id, client_id) =
+        RequestHeader::open(&mut reader, header_version, |client_id: &[u8]| {
+            session.intern_client_id(client_id)
+        })?;
     #[cfg(debug_assertions)]
     vltava_runtime::faults::pass("request", client_id.as_deref().unwrap_or_default());
+
     // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
     let mut meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
     #[cfg(feature = "otel")]
@@ -272,38 +293,47 @@ pub fn dispatch(
         meter: meter.clone(),
         is_undecided: is_undecided.clone(),
     };
-    context.clients.meet(session, row.key);
-    let away = send_away(&call, &reader)?;
-    let work = long::work(row.key, version, &reader).filter(|_| context.long.is_on());
-    let answer = match (away, session.usage.get().zip(work)) {
-        (Some(answer), _) => answer,
-        (None, Some((client, work))) => {
-            // The other thread measures its own time.
-            meter.take().iter().for_each(|meter| meter.leave());
-            context.long.start(Arc::clone(client), work, row, call, reader)
+    context.clients.register_connection(session, row.key);
+
+    let redirection = redirect(&call, &reader)?;
+    let long_work = if context.long.is_on() { long::work(row.key, version, &reader) } else { None };
+    let answer = if let Some(answer) = redirection {
+        answer
+    } else if let Some(client) = session.usage.get()
+        && let Some(work) = long_work
+    {
+        // The thread for long requests measures its own time.
+        if let Some(meter) = meter.take() {
+            meter.leave();
         }
-        (None, None) => injected::serve(row, call, reader)?,
+        context.long.start(Arc::clone(client), work, row, call, reader)
+    } else {
+        injected::serve(row, call, reader)?
     };
+
     // On a broker listener, the fetch handler records whether the sender is a follower.
-    let by_follower = session.is_controllers() || session.by_follower.load(Ordering::Relaxed);
+    let by_follower =
+        session.is_on_controller_listener() || session.by_follower.load(Ordering::Relaxed);
     let slot = ApiSlot::new(api_key, row.key.name(), by_follower);
     context.metrics.requests.request(slot, version);
     if let Some(meter) = &meter {
         meter.leave();
     }
-    let measured = Measured::new(answer, slot, began, meter).unless(is_undecided);
+    let measured = Measured::new(answer, slot, began, meter).close_if_undecided(is_undecided);
     #[cfg(feature = "otel")]
     let measured = measured.traced(asked);
     Ok(measured)
 }
 
-/// The answer for a client that should ask another cluster, or another broker.
-fn send_away(call: &Call, reader: &Reader) -> Result<Option<answer::Pending>, Refusal> {
+/// Returns the answer for a client that should ask another cluster or another broker, or `None` if
+/// the request is served here.
+fn redirect(call: &Call, reader: &Reader) -> Result<Option<answer::Pending>, Refusal> {
     let software = call.session.software.get().map(|(name, _)| name.as_str());
-    Ok(match moved::send_on(call, software.unwrap_or_default(), reader)? {
-        None if call.api == ApiKey::Metadata => outdated::send_away(call, software),
-        answer => answer,
-    })
+    let answer = moved::redirect_to_successor(call, software.unwrap_or_default(), reader)?;
+    if answer.is_none() && call.api == ApiKey::Metadata {
+        return Ok(outdated::send_away(call, software));
+    }
+    Ok(answer)
 }
 
 /// Encodes a response as a frame, with its length in front.
@@ -311,7 +341,8 @@ pub(crate) fn frame<R: Request>(head: Head, response: &R::Response) -> Answer {
     framed::<R>(head, encode::<R>(head, response))
 }
 
-/// The frame of a response to an `R`; the connection is closed if it could not be encoded.
+/// Turns an encoded response to an `R` into an answer. If encoding has failed, the answer closes
+/// the connection.
 pub(crate) fn framed<R: Request>(
     head: Head,
     written: Result<impl Into<Outgoing>, EncodeError>,

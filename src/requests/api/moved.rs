@@ -1,8 +1,9 @@
-//! Sends clients on after a switch has moved all topics to another cluster.
+//! Redirects clients after a switch has moved all topics to another cluster.
 //!
-//! Metadata and FindCoordinator get the other cluster's answers, with the addresses of its listener of the same name,
-//! as far as this cluster's ACLs allow. All other requests get the error after which a client asks these two. Vltava's
-//! own clients (nodes, links and tools) are served as ever, so they never act on the other cluster unawares.
+//! Metadata and FindCoordinator get the other cluster's answers, as far as this cluster's ACLs
+//! allow, with the addresses of its listener of the same name. All other requests get an error
+//! after which a client sends one of these two. Vltava's own clients (nodes, links and tools) are
+//! served as usual, so they never act on the other cluster by accident.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,34 +39,36 @@ const SEARCH_MIN_MS: Millis = 1_500;
 /// The longest pause within a search for a coordinator, and the time that a client gets to connect to the right one.
 const SEARCH_PAUSE_MS: Millis = 30_000;
 
-/// The answer for a client that is sent on; none if the request is served here.
-pub(super) fn send_on(
+/// Returns the answer that leads the client to the other cluster, or `None` if the request is
+/// served here. `software` is the name of the client's library, and `reader` has the request's
+/// body.
+pub(super) fn redirect_to_successor(
     call: &Call,
     software: &str,
     reader: &Reader,
 ) -> Result<Option<Pending>, Refusal> {
     let Some(switch) = switches::moved(&call.context.image.load()) else { return Ok(None) };
-    let is_kept = switch.terms.kept_listeners.iter().any(|name| **name == *call.session.listener);
-    if is_kept
-        || call.session.is_controllers()
+    let is_kept_listener =
+        switch.terms.kept_listeners.iter().any(|name| **name == *call.session.listener);
+    if is_kept_listener
+        || call.session.is_on_controller_listener()
         || call.session.is_on_behalf
         || identity::is_own(software)
     {
         return Ok(None);
     }
+
     let code = match call.api {
         ApiKey::Metadata => {
-            return Ok(Some(relay(metadata(
-                call.copy(),
-                switch.link,
-                decode(call, reader.clone())?,
-            ))));
+            let request = decode(call, reader.clone())?;
+            return Ok(Some(answer_or_close(relay_metadata(call.copy(), switch.link, request))));
         }
         ApiKey::FindCoordinator => {
-            return Ok(Some(relay(coordinators(
+            let request = decode(call, reader.clone())?;
+            return Ok(Some(answer_or_close(relay_find_coordinator(
                 call.copy(),
                 switch.link,
-                decode(call, reader.clone())?,
+                request,
             ))));
         }
         ApiKey::ApiVersions
@@ -73,7 +76,7 @@ pub(super) fn send_on(
         | ApiKey::SaslAuthenticate
         | ApiKey::GetTelemetrySubscriptions
         | ApiKey::PushTelemetry => return Ok(None),
-        // The ids of linked clusters differ, so this one's hold in the other too.
+        // Linked clusters give out different producer ids, so an id from here is valid there too.
         ApiKey::InitProducerId
             if decode::<InitProducerIdRequest>(call, reader.clone())?
                 .transactional_id
@@ -89,11 +92,13 @@ pub(super) fn send_on(
         ApiKey::CreateTopics => ErrorCode::NotController,
         _ => ErrorCode::NotCoordinator,
     };
-    // Most clients keep a connection when its node id gets another address. librdkafka does not, and kcat would end.
+
     let answer = match call.api {
         ApiKey::OffsetForLeaderEpoch => refuse_epochs(call, decode(call, reader.clone())?),
         _ => injected::refuse_whole(call, reader, code)?,
     };
+    // Most clients keep a connection when its node id gets another address, so it is closed for
+    // them. librdkafka reconnects by itself, and kcat would exit if its connection were closed.
     let answer = match answer {
         Answer::Frame(outgoing) if !is_librdkafka(software) => Answer::Last(outgoing),
         answer => answer,
@@ -101,13 +106,14 @@ pub(super) fn send_on(
     Ok(Some(Box::pin(std::future::ready(answer))))
 }
 
-/// If the connection were only closed, librdkafka would begin each new one with this request again.
+/// Refuses each partition of an OffsetForLeaderEpoch request. If the connection were only closed,
+/// librdkafka would begin each new connection with this request again.
 fn refuse_epochs(call: &Call, request: OffsetForLeaderEpochRequest) -> Answer {
     let error_code = ErrorCode::NotLeaderOrFollower.code();
     let topics = request.topics.into_iter().map(|topic| {
-        let refusals = topic.partitions.iter().map(|it| EpochEndOffset {
+        let refusals = topic.partitions.iter().map(|asked| EpochEndOffset {
             error_code,
-            partition: it.partition,
+            partition: asked.partition,
             ..Default::default()
         });
         OffsetForLeaderTopicResult {
@@ -124,12 +130,13 @@ fn is_librdkafka(software: &str) -> bool {
     software.contains("rdkafka") || software.starts_with("confluent-kafka")
 }
 
-/// A client's repeated questions for one coordinator.
+/// A client's run of FindCoordinator requests for the same key. See [`is_stuck`].
 #[derive(Debug, Default)]
 pub struct Search {
     key_hash: i32,
-    /// A question before this time belongs to the same search.
+    /// A request before this time belongs to the same search.
     ends_at: Millis,
+    /// The first request from this time on is refused.
     refused_from: Millis,
 }
 
@@ -138,11 +145,11 @@ pub struct Search {
 /// librdkafka has a separate connection to its coordinator, and keeps that at the old address if the new coordinator
 /// has the same node id. It then asks again after each refusal there, until an error makes it forget the address.
 pub(super) fn is_stuck(call: &Call, key: &str) -> bool {
-    if !call.session.software.get().is_some_and(|(name, _)| is_librdkafka(name))
-        || switches::all(&call.context.image.load()).next().is_none()
-    {
+    let uses_librdkafka = call.session.software.get().is_some_and(|(name, _)| is_librdkafka(name));
+    if !uses_librdkafka || switches::all(&call.context.image.load()).next().is_none() {
         return false;
     }
+
     let now = call.context.clock.monotonic();
     let mut search = call.session.search.lock();
     let key_hash = partition_for(key, i32::MAX as usize);
@@ -151,6 +158,7 @@ pub(super) fn is_stuck(call: &Call, key: &str) -> bool {
         search.refused_from = now + SEARCH_MIN_MS;
     }
     search.ends_at = now + SEARCH_PAUSE_MS;
+
     let is_stuck = now >= search.refused_from;
     if is_stuck {
         search.refused_from = now + SEARCH_PAUSE_MS;
@@ -158,21 +166,33 @@ pub(super) fn is_stuck(call: &Call, key: &str) -> bool {
     is_stuck
 }
 
-fn relay(asking: impl Future<Output = Option<Answer>> + 'static) -> Pending {
+/// Waits for an answer that needs the other cluster. Closes the connection if there is none within
+/// [`ANSWER_MAX`].
+fn answer_or_close(answer: impl Future<Output = Option<Answer>> + 'static) -> Pending {
     Box::pin(
-        async move { timeout(ANSWER_MAX, asking).await.ok().flatten().unwrap_or(Answer::Close) },
+        async move { timeout(ANSWER_MAX, answer).await.ok().flatten().unwrap_or(Answer::Close) },
     )
 }
 
 /// The other cluster, as the caller reaches it.
 struct Successor {
+    /// The host and port of each broker, on the listener with the same name as the caller's.
     brokers: BTreeMap<NodeId, (String, u16)>,
-    /// Whether it sends its clients on as well. The epochs of its mirrors must then not reach them.
+    /// Whether it redirects its clients as well. The leader epochs of its mirrors must then not
+    /// reach clients.
     has_moved: bool,
 }
 
-async fn ask<R: Request>(call: &Call, link: &str, request: &R) -> Option<(R::Response, Successor)> {
-    call.session.usage.get().inspect(|usage| usage.sent_on(call.context.clock.now()));
+/// Sends `request` to the source cluster of `link`. Returns its response and its brokers'
+/// addresses, or `None` if it does not answer or lacks the caller's listener.
+async fn ask_successor<R: Request>(
+    call: &Call,
+    link: &str,
+    request: &R,
+) -> Option<(R::Response, Successor)> {
+    if let Some(usage) = call.session.usage.get() {
+        usage.note_redirection(call.context.clock.now());
+    }
     let connection = call.context.mirrors.connect(&call.context, link).await?;
     let response = connection.ask(request).await.ok()?;
     let mut answer = questions::ask_at(&connection, &BrokersQuestion).await.ok()?;
@@ -180,40 +200,47 @@ async fn ask<R: Request>(call: &Call, link: &str, request: &R) -> Option<(R::Res
     Some((response, Successor { brokers, has_moved: answer.side.moved_to.is_some() }))
 }
 
-async fn metadata(call: Call, link: String, request: MetadataRequest) -> Option<Answer> {
+/// Answers a Metadata request with the other cluster's brokers and topics, without the topics that
+/// this cluster's ACLs hide from the caller.
+async fn relay_metadata(call: Call, link: String, request: MetadataRequest) -> Option<Answer> {
+    // In version 0, an empty list asks for all topics.
     let topics = request.topics.filter(|topics| call.version > 0 || !topics.is_empty());
     let request =
         MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-    let (mut response, other) = ask(&call, &link, &request).await?;
+    let (mut response, successor) = ask_successor(&call, &link, &request).await?;
+
+    // The response has the addresses of the link's listener, and the client needs those of its own.
     response.brokers.retain_mut(|broker| {
-        let address = other.brokers.get(&broker.node_id);
-        address
-            .map(|(host, port)| (broker.host, broker.port) = (host.clone(), i32::from(*port)))
-            .is_some()
+        let Some((host, port)) = successor.brokers.get(&broker.node_id) else { return false };
+        broker.host = host.clone();
+        broker.port = i32::from(*port);
+        true
     });
+
     let permission = if request.topics.is_some() {
         &permissions::METADATA
     } else {
         &permissions::METADATA_OF_ALL
     };
-    let hidden =
-        call.denied(permission, response.topics.iter().filter_map(|it| it.name.as_deref())).await;
-    let is_hidden =
-        |topic: &MetadataResponseTopic| topic.name.as_ref().is_some_and(|it| hidden.contains(it));
-    // A client that names topics by id must not learn their names.
-    let has_names = request.topics.is_some_and(|all| all.iter().all(|it| it.topic_id.is_zero()));
-    response.topics.retain(|topic| has_names || !is_hidden(topic));
+    let names = response.topics.iter().filter_map(|topic| topic.name.as_deref());
+    let hidden = call.denied(permission, names).await;
+    let is_hidden = |topic: &MetadataResponseTopic| {
+        topic.name.as_ref().is_some_and(|name| hidden.contains(name))
+    };
+    // A client that asks for all topics, or for topics by id, must not learn the hidden names.
+    let asks_by_name =
+        request.topics.is_some_and(|topics| topics.iter().all(|topic| topic.topic_id.is_zero()));
+    response.topics.retain(|topic| asks_by_name || !is_hidden(topic));
+
     for topic in &mut response.topics {
-        let code = match is_hidden(topic) {
-            true => ErrorCode::TopicAuthorizationFailed,
-            // If the link's user may not see the topic, the client asks the other cluster itself.
-            false
-                if other.has_moved
-                    || topic.error_code == ErrorCode::TopicAuthorizationFailed.code() =>
-            {
-                ErrorCode::LeaderNotAvailable
-            }
-            false => continue,
+        // If the link's user may not see the topic, the client asks the other cluster itself.
+        let is_hidden_from_link = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
+        let code = if is_hidden(topic) {
+            ErrorCode::TopicAuthorizationFailed
+        } else if successor.has_moved || is_hidden_from_link {
+            ErrorCode::LeaderNotAvailable
+        } else {
+            continue;
         };
         *topic = MetadataResponseTopic {
             error_code: code.code(),
@@ -224,47 +251,59 @@ async fn metadata(call: Call, link: String, request: MetadataRequest) -> Option<
     Some(frame::<MetadataRequest>(call.head(), &response))
 }
 
-async fn coordinators(call: Call, link: String, request: FindCoordinatorRequest) -> Option<Answer> {
-    let permission = [&permissions::FIND_GROUP, &permissions::FIND_TRANSACTION];
-    let permission = *permission.get(usize::try_from(request.key_type).ok()?)?;
+/// Answers a FindCoordinator request with the other cluster's coordinators, for the keys that this
+/// cluster's ACLs allow. Only keys of groups and transactions are answered.
+async fn relay_find_coordinator(
+    call: Call,
+    link: String,
+    request: FindCoordinatorRequest,
+) -> Option<Answer> {
+    let permission = match request.key_type {
+        0 => &permissions::FIND_GROUP,
+        1 => &permissions::FIND_TRANSACTION,
+        _ => return None,
+    };
+    // Before version 4, a request has one key and its response one coordinator.
     let coordinator_keys =
         if call.version < 4 { vec![request.key] } else { request.coordinator_keys };
     let denied = call.denied(permission, coordinator_keys.iter().map(String::as_str)).await;
+
     let request = FindCoordinatorRequest {
         key_type: request.key_type,
         coordinator_keys,
         ..Default::default()
     };
-    let (mut response, other) = ask(&call, &link, &request).await?;
-    for one in &mut response.coordinators {
-        let key = std::mem::take(&mut one.key);
-        let node_id = one.node_id;
-        let code = if denied.contains(&key) {
-            permission.error
-        } else {
-            ErrorCode::CoordinatorNotAvailable
-        };
-        *one = match other
-            .brokers
-            .get(&node_id)
-            .filter(|_| one.error_code == 0 && !denied.contains(&key) && !is_stuck(&call, &key))
+    let (mut response, successor) = ask_successor(&call, &link, &request).await?;
+
+    for coordinator in &mut response.coordinators {
+        let key = std::mem::take(&mut coordinator.key);
+        let node_id = coordinator.node_id;
+        let is_denied = denied.contains(&key);
+        *coordinator = if let Some((host, port)) = successor.brokers.get(&node_id)
+            && coordinator.error_code == 0
+            && !is_denied
+            && !is_stuck(&call, &key)
         {
-            Some((host, port)) => Coordinator {
+            Coordinator {
                 key,
                 node_id,
                 host: host.clone(),
                 port: (*port).into(),
                 ..Default::default()
-            },
-            None => Coordinator {
+            }
+        } else {
+            let code =
+                if is_denied { permission.error } else { ErrorCode::CoordinatorNotAvailable };
+            Coordinator {
                 key,
                 node_id: NONE,
                 port: NONE,
                 error_code: code.code(),
                 ..Default::default()
-            },
+            }
         };
     }
+
     if call.version < 4 {
         response = super::handlers::find_coordinator::for_one(response.coordinators.pop()?);
     }

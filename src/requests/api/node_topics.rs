@@ -9,21 +9,26 @@ use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
 
-/// The version of the CreateTopics request, and its time limit in ms.
-const CREATE: (i16, i32) = (7, 5_000);
+/// The version of the CreateTopics request.
+const CREATE_VERSION: i16 = 7;
+const CREATE_TIMEOUT_MS: i32 = 5_000;
 
-/// Asks the controller for a topic.
+/// Asks the controller to create `topic`, unless the rules for topics refuse it here.
 pub async fn request(
     context: &Context,
     topic: CreatableTopic,
 ) -> Result<CreateTopicsResponse, ErrorCode> {
-    let mut request =
-        CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE.1, ..Default::default() };
-    let breaking = topic_rules::refuse_topics(context, &mut request).await;
-    if !breaking.is_empty() {
-        return Ok(CreateTopicsResponse { topics: breaking, ..Default::default() });
+    let mut request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: CREATE_TIMEOUT_MS,
+        ..Default::default()
+    };
+    let refused = topic_rules::refuse_topics(context, &mut request).await;
+    if !refused.is_empty() {
+        return Ok(CreateTopicsResponse { topics: refused, ..Default::default() });
     }
-    context.controller.send_with(request, context.own_request(CREATE.0, CREATE.1.into())).await
+    let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
+    context.controller.send_with(request, asker).await
 }
 
 /// Creates a topic, and waits for the node's metadata to have it. If the controller refuses it, it stays missing.

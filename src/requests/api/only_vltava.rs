@@ -1,5 +1,5 @@
-//! Keeps diskless topics out of a cluster with a broker that cannot read references: one of Kafka, an older one of
-//! Vltava, or one without a store.
+//! Refuses to create diskless topics while any broker could not serve them: a broker of Kafka, of
+//! an older Vltava, or without an object store.
 
 use std::time::Duration;
 
@@ -19,8 +19,9 @@ use vltava_runtime::together::together;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 fn is_diskless(topic: &CreatableTopic) -> bool {
-    let mut settings = topic.configs.iter();
-    settings.any(|one| one.name == DISKLESS_ENABLE && one.value.as_deref().is_some_and(is_true))
+    topic.configs.iter().any(|setting| {
+        setting.name == DISKLESS_ENABLE && setting.value.as_deref().is_some_and(is_true)
+    })
 }
 
 /// Removes the diskless topics from a request unless all brokers can serve them, and gives their results.
@@ -31,35 +32,43 @@ pub(super) async fn refuse_diskless(
     if !request.topics.iter().any(is_diskless) {
         return Vec::new();
     }
-    let Some((code, why)) = obstacle(call).await else { return Vec::new() };
-    let refused = request.topics.extract_if(.., |topic| is_diskless(topic));
-    let result = |topic: CreatableTopic| CreatableTopicResult {
-        name: topic.name,
-        error_code: code.code(),
-        error_message: Some(format!(
-            "A diskless topic needs Vltava with an object store on all brokers, and {why}."
-        )),
-        ..Default::default()
-    };
-    refused.map(result).collect()
+    let Some((code, why)) = find_obstacle(call).await else { return Vec::new() };
+    request
+        .topics
+        .extract_if(.., |topic| is_diskless(topic))
+        .map(|topic| CreatableTopicResult {
+            name: topic.name,
+            error_code: code.code(),
+            error_message: Some(format!(
+                "A diskless topic needs Vltava with an object store on all brokers, and {why}."
+            )),
+            ..Default::default()
+        })
+        .collect()
 }
 
-/// The first broker that is not known to serve diskless topics. One that is down may come back as Kafka.
-async fn obstacle(call: &Call) -> Option<(ErrorCode, String)> {
+/// Returns the error and the reason for the first broker that is not known to serve diskless
+/// topics. A broker that is down counts too, because it may come back as Kafka.
+async fn find_obstacle(call: &Call) -> Option<(ErrorCode, String)> {
     if call.session.kind == ListenerKind::Controller {
         // A controller cannot reach the brokers. A Vltava broker that forwards the request has already checked them.
         let is_forwarded = call.session.misdirected.is_some();
-        let is_asked = is_forwarded
+        let was_checked = is_forwarded
             && call.session.software.get().is_none_or(|(name, _)| identity::is_own(name));
+        if was_checked {
+            return None;
+        }
         let why = "only a Vltava broker can check that: send the request to one";
-        return (!is_asked).then(|| (ErrorCode::InvalidConfig, why.to_owned()));
+        return Some((ErrorCode::InvalidConfig, why.to_owned()));
     }
+
     let context = &call.context;
     let image = call.context.image();
     if context.partitions.diskless().is_none() {
         let why = format!("broker {} lacks remote.log.storage.system.enable=true", context.node_id);
         return Some((ErrorCode::InvalidConfig, why));
     }
+
     let others = image.cluster.brokers.keys().copied().filter(|node| *node != context.node_id);
     let questions = others.map(async |node| {
         match timeout(ANSWER_MAX, context.brokers.serves_diskless(node)).await {

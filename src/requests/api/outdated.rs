@@ -10,13 +10,26 @@ use vltava_client::identity;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::device::Health;
 
-/// An answer that closes the connection, if a client with this `software` must ask another broker.
+/// Returns an answer that closes the connection, if a client with this `software` must ask another
+/// broker. The only live broker keeps its clients.
 pub(super) fn send_away(call: &Call, software: Option<&str>) -> Option<Pending> {
     let context = &call.context;
-    let logs = context.logs.as_ref().filter(|_| call.session.kind == ListenerKind::Broker)?;
-    let mut hung = logs.dirs().iter().filter(|dir| dir.device().health() == Health::Hung);
-    let must_leave = hung.any(|dir| dir.path() == context.config.load().metadata_log_dir())
-        && !software.is_some_and(identity::is_own)
-        && context.image().cluster.alive_brokers().any(|broker| broker.id != context.node_id);
-    must_leave.then(|| Box::pin(std::future::ready(Answer::Close)) as Pending)
+    if call.session.kind != ListenerKind::Broker {
+        return None;
+    }
+
+    let metadata_disk_hangs = context.logs.as_ref()?.dirs().iter().any(|dir| {
+        dir.device().health() == Health::Hung
+            && dir.path() == context.config.load().metadata_log_dir()
+    });
+    if !metadata_disk_hangs || software.is_some_and(identity::is_own) {
+        return None;
+    }
+
+    let has_other_brokers =
+        context.image().cluster.alive_brokers().any(|broker| broker.id != context.node_id);
+    if !has_other_brokers {
+        return None;
+    }
+    Some(Box::pin(std::future::ready(Answer::Close)))
 }

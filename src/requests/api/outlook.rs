@@ -1,5 +1,7 @@
-//! The latest findings of the looks that `node::conditions` runs. A request can ask for fresh ones, but never does the
-//! work itself: any number of requests cost one look, and a look that hangs holds none up for long.
+//! The latest findings of the health checks that `node::conditions` runs.
+//!
+//! A request can ask for fresh findings, but never runs a check itself. So any number of requests
+//! cost one run, and a check that hangs delays no request for long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,55 +14,69 @@ use vltava_protocol::problems::Problem;
 /// The longest wait for fresh findings.
 const FRESH_MAX: Duration = Duration::from_secs(1);
 
-/// The findings of each look, by its name.
+/// The findings of each health check, by the check's name.
 #[derive(Default)]
 pub struct Board {
-    /// The number of requests for fresh findings.
-    asked: watch::Sender<u64>,
-    /// With each look's findings, the number of requests that they answer.
-    found: watch::Sender<BTreeMap<&'static str, (u64, Vec<Problem>)>>,
+    /// The number of requests for fresh findings so far.
+    refreshes: watch::Sender<u64>,
+    /// For each check, the last value of `refreshes` that it has answered, and its findings.
+    findings: watch::Sender<BTreeMap<&'static str, (u64, Vec<Problem>)>>,
 }
 
 impl Board {
-    /// All findings.
+    /// The findings of all checks.
     pub fn problems(&self) -> Vec<Problem> {
-        self.found.borrow().values().flat_map(|(_, found)| found).cloned().collect()
+        self.findings.borrow().values().flat_map(|(_, problems)| problems).cloned().collect()
     }
 
-    /// Sets the findings of a look for which no request waits.
-    pub fn post(&self, name: &'static str, found: Vec<Problem>) {
-        self.found.send_modify(|all| drop(all.insert(name, (u64::MAX, found))));
+    /// Sets the findings of a check for which no request ever waits.
+    pub fn post(&self, name: &'static str, problems: Vec<Problem>) {
+        self.set_findings(name, u64::MAX, problems);
     }
 
-    /// Runs `look` for ever: after the pause that it returns, and for requests once its findings are `stale`.
+    fn set_findings(&self, name: &'static str, answered: u64, problems: Vec<Problem>) {
+        self.findings.send_modify(|findings| {
+            findings.insert(name, (answered, problems));
+        });
+    }
+
+    /// Runs `check` for ever, and publishes its findings under `name`.
+    ///
+    /// `check` also returns the pause until its next run. A request for fresh findings ends the
+    /// pause early, unless the findings are younger than `stale_after`.
     pub async fn keep(
         &self,
         name: &'static str,
-        stale: Duration,
-        mut look: impl AsyncFnMut() -> (Vec<Problem>, Duration),
+        stale_after: Duration,
+        mut check: impl AsyncFnMut() -> (Vec<Problem>, Duration),
     ) {
-        let mut asked = self.asked.subscribe();
+        let mut refreshes = self.refreshes.subscribe();
         loop {
-            let mut number = *asked.borrow_and_update();
-            let (found, pause) = look().await;
-            let at = Instant::now();
+            let mut answered = *refreshes.borrow_and_update();
+            let (problems, pause) = check().await;
+            let checked_at = Instant::now();
+
+            // Answer further requests with the same findings, until the next run is due.
             loop {
-                self.found.send_modify(|all| drop(all.insert(name, (number, found.clone()))));
-                if timeout_at(at + pause, asked.changed()).await.is_err() || at.elapsed() >= stale {
+                self.set_findings(name, answered, problems.clone());
+                let pause_is_over =
+                    timeout_at(checked_at + pause, refreshes.changed()).await.is_err();
+                if pause_is_over || checked_at.elapsed() >= stale_after {
                     break;
                 }
-                number = *asked.borrow_and_update();
+                answered = *refreshes.borrow_and_update();
             }
         }
     }
 
-    /// Waits a short time for fresh findings.
+    /// Asks all checks for fresh findings, and waits a short time for them.
     pub(super) async fn refresh(&self) {
-        self.asked.send_modify(|number| *number += 1);
-        let number = *self.asked.borrow();
-        let mut found = self.found.subscribe();
-        let fresh = found.wait_for(|all| all.values().all(|(answered, _)| *answered >= number));
-        // The earlier findings of a slow look will do.
+        self.refreshes.send_modify(|count| *count += 1);
+        let wanted = *self.refreshes.borrow();
+        let mut findings = self.findings.subscribe();
+        let fresh = findings
+            .wait_for(|findings| findings.values().all(|(answered, _)| *answered >= wanted));
+        // The earlier findings of a slow check will do.
         drop(timeout(FRESH_MAX, fresh).await);
     }
 }

@@ -26,43 +26,42 @@ use vltava_runtime::together::together;
 const NAMED_MAX: usize = 3;
 
 /// The timeout for reading a disk's free space.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Checks which log directories are full. Called before the problems are collected.
 pub async fn check_free_space(context: &Context) {
     let Some(logs) = &context.logs else { return };
     let working = logs.dirs().iter().enumerate().filter(|(_, dir)| !dir.is_offline());
-    let looks = working.map(|(at, dir)| {
+    let checks = working.map(|(index, dir)| {
         let logs = logs.clone();
-        tokio::time::timeout(
-            LOOK_MAX,
-            dir.device().run(move || logs.dirs()[at].room().look_whether_full()),
-        )
+        let check = dir.device().run(move || logs.dirs()[index].room().look_whether_full());
+        tokio::time::timeout(FREE_SPACE_TIMEOUT, check)
     });
-    together(looks).await;
+    together(checks).await;
 }
 
 /// The problems that keep the node from being ready.
 pub fn unready(context: &Context) -> Vec<Problem> {
-    find(context, |_| true)
+    readiness_problems(context, |_| true)
 }
 
-/// What the node finds by looking ahead, if a tool has `asked` for problems. A group is named only to those who may
-/// describe it.
-pub(super) async fn ahead(call: &Call, asked: &UnknownTags) -> Vec<Problem> {
-    if asked.get(tag::REPORT).is_none() {
+/// Returns fresh findings of the periodic health checks, if the request's `tags` ask for problems.
+/// A group is named only to callers who may describe it.
+pub(super) async fn health_check_findings(call: &Call, tags: &UnknownTags) -> Vec<Problem> {
+    if tags.get(tag::REPORT).is_none() {
         return Vec::new();
     }
+
     call.context.outlook.refresh().await;
-    let mut found = call.context.outlook.problems();
-    for problem in &mut found {
+    let mut problems = call.context.outlook.problems();
+    for problem in &mut problems {
         if let Some(group) = &problem.group
             && !call.may(&permissions::LIST_GROUPS, group).await
         {
             *problem = problem.code.problem(problem.headline());
         }
     }
-    found
+    problems
 }
 
 /// The problems that a controller sees in its quorum.
@@ -71,51 +70,64 @@ pub fn of_quorum(context: &Context) -> impl Iterator<Item = Problem> {
     stranger.into_iter().chain(context.quorum.rivals().map(|text| Code::SecondQuorum.problem(text)))
 }
 
-/// The problems that DescribeLogDirs has no field for. Those of tiered storage and of keys are listed only here: a
-/// service that is away must not take all brokers out of service at once.
+/// The problems that DescribeLogDirs has no field for: all but the failed or full directories of
+/// `log.dirs`.
+///
+/// Problems with tiered storage and with keys are listed only here, and not by [`unready`]: an
+/// external service that is down must not take all brokers out of service at once.
 pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
-    let listed = context.config.load().log_dirs();
-    let mut problems = find(context, |dir| listed.iter().all(|path| path != dir.path()));
-    problems.extend(of_tiered_storage(context).into_iter().map(|it| Code::ObjectStore.problem(it)));
-    problems.extend(of_master_keys(context));
+    let log_dirs = context.config.load().log_dirs();
+    let mut problems =
+        readiness_problems(context, |dir| log_dirs.iter().all(|path| path != dir.path()));
+    problems.extend(
+        tiered_storage_problems(context).into_iter().map(|text| Code::ObjectStore.problem(text)),
+    );
+    problems.extend(master_key_problems(context));
     problems.extend(losses(context));
-    problems.extend(of_unreadable(context));
-    problems.extend(context.schemas.waits.lasting().into_iter().take(NAMED_MAX).map(
-        |(at, wait)| {
-            let place = if wait.offset < 0 {
-                at.to_string()
-            } else {
-                format!("{at} at offset {}", wait.offset)
-            };
-            let why = wait.why;
-            Code::SchemaAwaited
-                .problem(format!(
-                    "readers of masked fields wait in {place} (docs/masked-fields.md): {why}"
-                ))
-                .of_topic(&at.topic, "readers of masked fields wait for a schema")
-        },
-    ));
-    let mut of_tables = super::tables::problems(context);
-    // The list is cut, and its worst problem sets the verdict. `vltava tables` has all of them.
-    of_tables.sort_by_key(|problem| problem.code == Code::TableRejects);
-    problems.extend(of_tables.into_iter().take(NAMED_MAX));
+    problems.extend(unreadable_problem(context));
+
+    for (partition, wait) in context.schemas.waits.lasting().into_iter().take(NAMED_MAX) {
+        let place = if wait.offset < 0 {
+            partition.to_string()
+        } else {
+            format!("{partition} at offset {}", wait.offset)
+        };
+        let why = wait.why;
+        let problem = Code::SchemaAwaited
+            .problem(format!(
+                "readers of masked fields wait in {place} (docs/masked-fields.md): {why}"
+            ))
+            .of_topic(&partition.topic, "readers of masked fields wait for a schema");
+        problems.push(problem);
+    }
+
+    // The worst problem sets the verdict, so the mildest ones are cut first. `vltava tables` lists
+    // all.
+    let mut table_problems = super::tables::problems(context);
+    table_problems.sort_by_key(|problem| problem.code == Code::TableRejects);
+    problems.extend(table_problems.into_iter().take(NAMED_MAX));
+
     problems.extend(notices(context));
     problems
 }
 
-/// The records of this node that may have been acknowledged, and that consumers may not get.
+/// The problems that may have cost acknowledged records: records that are set aside, a journal that
+/// could not be replayed, and replicas that differ.
 fn losses(context: &Context) -> Vec<Problem> {
-    let cut = "records that may have been acknowledged are set aside";
-    let mut found = Vec::from_iter(of_kept(context, Kind::Aside, cut));
+    let subject = "records that may have been acknowledged are set aside";
+    let mut problems = Vec::from_iter(set_aside_problem(context, Kind::Aside, subject));
+
     let files = context.logs.as_ref().map(|logs| logs.journal_losses()).unwrap_or_default();
     if !files.is_empty() {
-        found.push(Code::JournalIncomplete.problem(format!(
+        problems.push(Code::JournalIncomplete.problem(format!(
             "the journal could not be replayed completely, so acknowledged records may be lost, and their offsets used again (docs/recovery.md): {}",
-            some(files.iter().map(|path| path.display().to_string()).collect())
+            list_names(files.iter().map(|path| path.display().to_string()).collect())
         )));
     }
-    let findings = context.comparer.as_ref().map(|it| it.findings()).unwrap_or_default();
-    found.extend(findings.iter().take(NAMED_MAX).map(|finding| {
+
+    let findings =
+        context.comparer.as_ref().map(|comparer| comparer.findings()).unwrap_or_default();
+    problems.extend(findings.iter().take(NAMED_MAX).map(|finding| {
         Code::ReplicasDiffer
             .problem(format!(
                 "the replicas of {} differ (docs/recovery.md): {}",
@@ -125,20 +137,21 @@ fn losses(context: &Context) -> Vec<Problem> {
     }));
     if findings.len() > NAMED_MAX {
         let more = findings.len() - NAMED_MAX;
-        found.push(Code::ReplicasDiffer.problem(format!(
+        problems.push(Code::ReplicasDiffer.problem(format!(
             "the replicas of {more} more partitions differ: `vltava replica-verification --compare` lists them"
         )));
     }
-    found
+    problems
 }
 
-fn of_unreadable(context: &Context) -> Option<Problem> {
+/// The problem that notes for undo or entries of the metadata cannot be read, if there are any.
+fn unreadable_problem(context: &Context) -> Option<Problem> {
     let since = context.clock.now().saturating_sub(context.config.load().undo_window_ms());
-    let all = unreadable(&context.partitions, context.logs.as_ref()?, since);
-    let count = all.len();
+    let names = unreadable(&context.partitions, context.logs.as_ref()?, since);
+    let count = names.len();
     let text = format!(
         "{count} notes for undo or entries of the metadata cannot be read, and are kept (docs/undo.md): {}",
-        some(all)
+        list_names(names)
     );
     (count > 0).then(|| Code::Unreadable.problem(text))
 }
@@ -148,38 +161,44 @@ fn notices(context: &Context) -> Vec<Problem> {
     let mut safeguards = context.notices.lock().clone();
     safeguards.extend(support::warnings(&context.image(), &context.config.load()));
     safeguards.extend(of_switches(&context.image()));
-    let mut found = Vec::from_iter(safeguards.into_iter().map(|it| Code::Safeguard.problem(it)));
-    found.extend(of_kept(context, Kind::Stray, "stray logs are set aside"));
-    found.extend(of_kept(context, Kind::Damaged, "records behind a damaged batch are set aside"));
+    let mut problems =
+        Vec::from_iter(safeguards.into_iter().map(|text| Code::Safeguard.problem(text)));
+    problems.extend(set_aside_problem(context, Kind::Stray, "stray logs are set aside"));
+    problems.extend(set_aside_problem(
+        context,
+        Kind::Damaged,
+        "records behind a damaged batch are set aside",
+    ));
+
     let mut yielding: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for replica in
-        context.partitions.all().into_iter().filter(|one| one.status() == Status::Yielding)
-    {
-        if let Some(cause) =
-            context.logs.as_ref().and_then(|logs| replica.obstacle(&context.partitions, logs))
+    for replica in context.partitions.all() {
+        if replica.status() == Status::Yielding
+            && let Some(logs) = &context.logs
+            && let Some(cause) = replica.obstacle(&context.partitions, logs)
         {
             yielding.entry(cause).or_default().push(replica.name.to_string());
         }
     }
     for (cause, names) in yielding {
-        found.push(Code::NotLeading.problem(format!(
+        problems.push(Code::NotLeading.problem(format!(
             "{} replicas do not lead, because {}: {}",
             names.len(),
             cause.text(),
-            some(names)
+            list_names(names)
         )));
     }
+
     for (broker, partitions) in context.partitions.awaited_by_compaction() {
-        found.push(Code::CompactionWaits.problem(format!(
+        problems.push(Code::CompactionWaits.problem(format!(
             "compaction keeps the tombstones and transaction markers of {} partitions until broker {broker} is in sync: {}",
             partitions.len(),
-            some(partitions.iter().map(ToString::to_string).collect())
+            list_names(partitions.iter().map(ToString::to_string).collect())
         )));
     }
-    found
+    problems
 }
 
-/// Says why the cluster refuses writes that it has taken before.
+/// Explains why the cluster refuses writes, if a switch to another cluster is the reason.
 pub fn of_switches(image: &Image) -> Option<String> {
     if let Some((peer, switch)) = switches::under_way(image) {
         let what = switch.stage.words();
@@ -187,6 +206,7 @@ pub fn of_switches(image: &Image) -> Option<String> {
             "the cluster {what} the cluster {peer}: finish the switch, or take it back (docs/switching.md)"
         ));
     }
+
     let (_, fence) = switches::fences(image).next()?;
     let topics = vltava_protocol::text::counted(switches::fences(image).count(), "topic");
     Some(format!(
@@ -195,72 +215,90 @@ pub fn of_switches(image: &Image) -> Option<String> {
     ))
 }
 
-fn of_kept(context: &Context, kind: Kind, subject: &str) -> Option<Problem> {
+/// The problem that folders of `kind` are set aside, if there are any. Its text begins with
+/// `subject`.
+fn set_aside_problem(context: &Context, kind: Kind, subject: &str) -> Option<Problem> {
     let mut kept = context.logs.as_ref()?.kept();
-    kept.retain(|one| one.kind == kind);
+    kept.retain(|folder| folder.kind == kind);
     let count = kept.len();
-    let bytes = kept.iter().map(|one| one.bytes).sum::<u64>();
-    let paths = some(kept.iter().map(|one| one.path.display().to_string()).collect());
+    let bytes = kept.iter().map(|folder| folder.bytes).sum::<u64>();
+    let paths = list_names(kept.iter().map(|folder| folder.path.display().to_string()).collect());
     let code = if kind == Kind::Aside { Code::RecordsSetAside } else { Code::LogsKept };
     let text = format!("{subject}, {bytes} bytes in {count} folders (docs/recovery.md): {paths}");
     (count > 0).then(|| code.problem(text))
 }
 
-/// The first few of these names.
-fn some(mut names: Vec<String>) -> String {
+/// Joins the first [`NAMED_MAX`] of `names` in sorted order, with an ellipsis if there are more.
+fn list_names(mut names: Vec<String>) -> String {
     let more = if names.len() > NAMED_MAX { ", …" } else { "" };
     names.sort_unstable();
     names.truncate(NAMED_MAX);
     names.join(", ") + more
 }
 
-fn of_master_keys(context: &Context) -> Vec<Problem> {
+/// The problems with master keys: those that replicas need and that are missing, and those that the
+/// key service has not confirmed. At most one for each key.
+fn master_key_problems(context: &Context) -> Vec<Problem> {
     let Some(logs) = &context.logs else { return Vec::new() };
     let lacking = |name: &str| {
         Code::MasterKeyMissing.problem(format!(
             "the master key {name} is missing, so its topics are offline: encryption.keys.location lacks it"
         ))
     };
-    let missing = context.partitions.all().into_iter().filter_map(|one| one.missing_key(logs));
+
+    let missing =
+        context.partitions.all().into_iter().filter_map(|replica| replica.missing_key(logs));
     let mut by_name: BTreeMap<_, _> =
         missing.map(|name| (name.to_string(), Some(lacking(&name)))).collect_map();
     for key in logs.master_keys().wrapped() {
         let code = if key.is_held { Code::MasterKeyUnconfirmed } else { Code::MasterKeyMissing };
         by_name.insert(key.name.clone(), key.problem_line().map(|line| code.problem(line)));
     }
-    let mut found = Vec::from_iter(by_name.into_values().flatten());
-    // The list is cut, and its worst problem sets the verdict.
-    found.sort_by_key(|problem| problem.code != Code::MasterKeyMissing);
-    found.truncate(NAMED_MAX);
-    found
+
+    let mut problems = Vec::from_iter(by_name.into_values().flatten());
+    // The worst problem sets the verdict, so missing keys must survive the cut.
+    problems.sort_by_key(|problem| problem.code != Code::MasterKeyMissing);
+    problems.truncate(NAMED_MAX);
+    problems
 }
 
-fn of_tiered_storage(context: &Context) -> Vec<String> {
+/// The problems of tiered storage, or, if it is off on this node, the topics that need it.
+fn tiered_storage_problems(context: &Context) -> Vec<String> {
     if let Some(tier) = context.partitions.tier() {
         return tier.problems();
     }
     let replicas = context.partitions.all();
     let tiered = replicas.iter().filter(|replica| replica.is_tiered() || replica.is_diskless());
     let topics: BTreeSet<_> = tiered.map(|replica| replica.name.topic.as_str()).collect();
-    let problem =
-        format!("{SYSTEM_IS_OFF}: {}", some(topics.iter().map(ToString::to_string).collect()));
-    (!topics.is_empty()).then_some(problem).into_iter().collect()
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    vec![format!(
+        "{SYSTEM_IS_OFF}: {}",
+        list_names(topics.iter().map(ToString::to_string).collect())
+    )]
 }
 
-fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<Problem> {
+/// The problems that keep the node from being ready. Of the directories that have failed or are
+/// full, only those that `is_wanted` accepts are reported.
+fn readiness_problems(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<Problem> {
     let dirs = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| is_wanted(dir));
-    let mut problems: Vec<_> = dirs.filter_map(of_directory).collect();
+    let mut problems: Vec<_> = dirs.filter_map(directory_problem).collect();
     problems.extend(context.quorum.objection().map(|text| Code::OtherHistory.problem(text)));
+
     let working = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| !dir.is_offline());
     let hung = working.filter(|dir| dir.device().health() != Health::Healthy);
     problems.extend(hung.map(|dir| Problem::hangs(&dir.path().display().to_string())));
-    problems.extend(of_offline_logs(context).into_iter().map(|it| Code::LogsOffline.problem(it)));
-    let unloaded = of_coordinators(context).into_iter();
+
+    problems.extend(
+        offline_log_problems(context).into_iter().map(|text| Code::LogsOffline.problem(text)),
+    );
+    let unloaded = coordinator_problems(context).into_iter();
     problems.extend(unloaded.map(|text| Code::CoordinatorFailed.problem(text)));
     problems
 }
 
-fn of_directory(dir: &LogDir) -> Option<Problem> {
+fn directory_problem(dir: &LogDir) -> Option<Problem> {
     let path = dir.path().display().to_string();
     if dir.is_offline() {
         Some(Problem::has_failed(&path))
@@ -270,31 +308,43 @@ fn of_directory(dir: &LogDir) -> Option<Problem> {
 }
 
 /// The problems of offline logs that do not end by themselves.
-fn of_offline_logs(context: &Context) -> Vec<String> {
+fn offline_log_problems(context: &Context) -> Vec<String> {
     let mut offline = context.partitions.all();
-    offline.retain(|one| one.is_offline());
-    let line = |is_meant: &dyn Fn(&Replica) -> bool, state: &str, remedy: &str| {
-        let names: Vec<_> =
-            offline.iter().filter(|one| is_meant(one)).map(|one| one.name.to_string()).collect();
+    offline.retain(|replica| replica.is_offline());
+
+    // Describes the replicas that `is_affected` accepts, if there are any.
+    let describe = |is_affected: &dyn Fn(&Replica) -> bool, state: &str, remedy: &str| {
+        let names: Vec<_> = offline
+            .iter()
+            .filter(|replica| is_affected(replica))
+            .map(|replica| replica.name.to_string())
+            .collect();
         let count = names.len();
-        (count > 0)
-            .then(|| format!("the logs of {count} partitions {state}: {}{remedy}", some(names)))
+        (count > 0).then(|| {
+            format!("the logs of {count} partitions {state}: {}{remedy}", list_names(names))
+        })
     };
     let lines = [
         // A partition without other replicas keeps its leader when its log fails.
-        line(&|one| one.leader() == context.node_id, "that this node leads are offline", ""),
-        line(
-            &|one| one.status().lacks_log() && [NONE, context.node_id].contains(&one.leader()),
+        describe(
+            &|replica| replica.leader() == context.node_id,
+            "that this node leads are offline",
+            "",
+        ),
+        describe(
+            &|replica| {
+                replica.status().lacks_log() && [NONE, context.node_id].contains(&replica.leader())
+            },
             "are missing, and no other replica leads",
             ". Bring back the disk, or the brokers of the other replicas; docs/recovery.md says how to give the records up",
         ),
-        line(
-            &|one| one.status() == Status::Offline(Cause::NewerThanMetadata),
+        describe(
+            &|replica| replica.status() == Status::Offline(Cause::NewerThanMetadata),
             "are newer than the metadata, and stay offline",
             ". The controllers run on an old copy: see docs/recovery.md",
         ),
-        line(
-            &|one| one.status() == Status::Offline(Cause::NameTaken),
+        describe(
+            &|replica| replica.status() == Status::Offline(Cause::NameTaken),
             "stay offline, because the volume ignores case, and another topic has the same name in other letters",
             ". Delete one of the topics, or move it to other brokers",
         ),
@@ -302,21 +352,25 @@ fn of_offline_logs(context: &Context) -> Vec<String> {
     lines.into_iter().flatten().collect()
 }
 
-fn of_coordinators(context: &Context) -> Vec<String> {
+/// The problems of coordinators that have failed to load some of their partitions.
+fn coordinator_problems(context: &Context) -> Vec<String> {
+    let failed_group_shards = context.groups.metrics().failed();
     let failed = [
-        (OFFSETS_TOPIC, context.groups.metrics().failed()),
+        (OFFSETS_TOPIC, failed_group_shards),
         (TRANSACTION_TOPIC, context.transactions.metrics().failed()),
         (SHARE_TOPIC, context.share_coordinator.shards.metrics().failed()),
     ];
-    if failed[0].1 > 0 {
+    if failed_group_shards > 0 {
         // Triggers a reload: a shard reloads only on its next request, which no client may send, although the cause may
         // be gone.
         for partition in context.groups.led().into_keys() {
             drop(context.groups.send(partition, GroupRequest::Survey));
         }
     }
-    let problem = |(topic, count): (&str, usize)| {
-        (count > 0).then(|| format!("the coordinator cannot load {count} partitions of {topic}"))
-    };
-    failed.into_iter().filter_map(problem).collect()
+
+    failed
+        .into_iter()
+        .filter(|(_, count)| *count > 0)
+        .map(|(topic, count)| format!("the coordinator cannot load {count} partitions of {topic}"))
+        .collect()
 }

@@ -34,30 +34,36 @@ pub struct ProducerIds {
 }
 
 impl ProducerIds {
-    /// The ids of a node with these log directories. Reads the disks.
+    /// Creates the allocator of a node with these log directories. Reads the used ids from the
+    /// disks.
     pub fn new(logs: &LogManager) -> Self {
         Self { block: Mutex::default(), used: logs.used_producer_ids() }
     }
 
-    /// A producer id that no other producer of the cluster has.
+    /// Returns a producer id that no other producer of the cluster has. Asks the controller for a
+    /// new block if the current one is used up.
     pub(crate) async fn next(&self, context: &Context) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
         let (lowest, file) = self.used.clone().unwrap_or_default();
+
         // A block from before the cluster's first link may overlap with one of the other cluster.
         if block.start < LINKED_PRODUCER_IDS
             && context.image().next_producer_id >= LINKED_PRODUCER_IDS
         {
             *block = Range::default();
         }
+
         for _ in 0..=SKIPPED_MAX {
             if let Some(id) = block.next() {
                 return Ok(id);
             }
             *block = allocate(context).await?;
+            // Skip the ids that were in use before this process started.
             if !are_of_different_recoveries(block.start, lowest) {
                 block.start = block.start.max(lowest);
             }
         }
+
         tracing::error!(offered = block.end, lowest, file = %file.display(),
             "the controllers offer producer ids that were used before, so they run on old metadata: see docs/recovery.md");
         Err(ErrorCode::CoordinatorLoadInProgress)
@@ -72,10 +78,10 @@ async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
         broker_epoch,
         ..Default::default()
     };
-    let asked =
+    let response =
         context.controller.send_with(request, context.own_request(0, ALLOCATE_TIMEOUT_MS)).await;
     // Whatever is wrong with the controller, the producer should retry.
-    let response = asked.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+    let response = response.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
     match ErrorCode::from_code(response.error_code) {
         Some(ErrorCode::None) => {
             let start = response.producer_id_start;

@@ -44,16 +44,16 @@ pub(super) fn check_cluster(context: &Context, cluster_id: Option<&str>) -> Resu
 pub(super) fn check_cluster_id(context: &Context, id: Option<&str>) -> Result<(), ApiError> {
     check_cluster(context, id).map_err(|code| {
         let given = id.unwrap_or_default();
-        let own = &context.cluster_id;
+        let own_id = &context.cluster_id;
         ApiError::new(
             code,
-            format!("The request is for the cluster \"{given}\", and this is \"{own}\""),
+            format!("The request is for the cluster \"{given}\", and this is \"{own_id}\""),
         )
     })
 }
 
-/// Has the leader of the quorum change the voters. A broker forwards the request to it. `answer` makes the
-/// response from an error code and its text.
+/// Has the leader of the quorum change the voters. A broker forwards `request` to the leader.
+/// `answer` makes the response from an error code and its message.
 pub(super) async fn change_voters<R: Request>(
     call: &Call,
     request: &R,
@@ -61,6 +61,7 @@ pub(super) async fn change_voters<R: Request>(
     answer: impl Fn(i16, Option<String>) -> R::Response,
 ) -> Result<R::Response, ApiError> {
     let is_broker = call.session.kind == ListenerKind::Broker;
+
     let local = async |_: &ControllerHandle| {
         match call.context.quorum.change_voters(change.clone()).await {
             // Another node leads by now, and is asked instead.
@@ -81,11 +82,13 @@ pub(super) async fn change_voters<R: Request>(
             }
         }
     };
+
     Ok(forward::by_controller(call, request, TIMEOUT_MS, local).await?)
 }
 
-/// The only partition of a request that names the metadata log and nothing else.
-pub(super) fn only<'a, P>(
+/// Returns the partition of a request that names the metadata log and nothing else. `index` returns
+/// a partition's number.
+pub(super) fn metadata_partition<'a, P>(
     topics: impl IntoIterator<Item = (&'a str, &'a [P])>,
     index: impl Fn(&P) -> i32,
 ) -> Result<&'a P, ErrorCode> {
@@ -137,7 +140,7 @@ pub(super) use verdict_response;
 pub(super) async fn elect(call: &Call, request: ElectionRequest) -> Verdict {
     let ElectionAnswer { code: error, granted } = call.context.quorum.elect(request).await;
     let (leader_id, leader_epoch) = leader(call);
-    let endpoint = leader_endpoint(call).filter(|_| call.version >= 1);
+    let endpoint = if call.version >= 1 { leader_endpoint(call) } else { None };
     Verdict { error_code: code(error), granted, leader_id, leader_epoch, endpoint }
 }
 
@@ -156,19 +159,26 @@ pub(super) fn leader_endpoint(call: &Call) -> Option<(NodeId, String, u16)> {
         let (host, port) = call.context.quorum.leader_address()?;
         return Some((leader_id, host, port));
     };
-    // A listener has the same name on all controllers, so the peer can reach the leader through the listener that it
-    // used here. Another listener may have another protocol.
+
+    // A listener has the same name on all controllers, so the peer can reach the leader through the
+    // listener that it used here. Another listener may have another protocol.
     let listener = &*call.session.listener;
-    if let Some(at) = endpoints.iter().find(|endpoint| endpoint.name == listener) {
-        return Some((leader_id, at.host.clone(), at.port));
+    if let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.name == listener) {
+        return Some((leader_id, endpoint.host.clone(), endpoint.port));
+    }
+
+    // The voters do not list that listener. If this node leads, its configuration may.
+    if leader_id != call.context.node_id {
+        return None;
     }
     let config = call.context.config.load();
-    let mut own = config.advertised_controller_listeners().filter(|at| at.port > 0);
-    let own = own.find(|at| leader_id == call.context.node_id && at.name == listener)?;
-    Some((leader_id, own.host.clone(), own.port))
+    let endpoint = config
+        .advertised_controller_listeners()
+        .find(|endpoint| endpoint.port > 0 && endpoint.name == listener)?;
+    Some((leader_id, endpoint.host.clone(), endpoint.port))
 }
 
-/// The code of an error, or of none.
+/// The code of `error` for a response, or 0 for no error.
 pub(super) fn code(error: Option<ErrorCode>) -> i16 {
     error.map_or(0, ErrorCode::code)
 }

@@ -1,4 +1,5 @@
-//! Keeps a producer's batch from overtaking a refused one where the log cannot tell. Time is passed in.
+//! Keeps a producer's batch from overtaking an earlier one that was refused, in the case that the
+//! log's own check of sequence numbers cannot see. Time is passed in.
 //!
 //! A log checks the sequence numbers of the producers that it knows. An unknown producer that does not begin at 0 has
 //! either expired, or its earlier batches were refused: here, or by another node. If the log took the batch, the
@@ -34,28 +35,29 @@ const COUNTS: usize = 16_384;
 /// A refused batch that has not come again for so long holds no later one back: its producer has given it up.
 const GIVEN_UP_MS: Millis = 30_000;
 
-/// The place of a batch among those of its producer.
+/// The position of a batch among the batches of its producer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sequence {
     producer_id: i64,
     epoch: i16,
+    /// The sequence number of the batch's first record.
     first: i32,
 }
 
 impl Sequence {
-    /// None if the producer is not idempotent.
-    pub(super) fn of(header: &BatchHeader) -> Option<Self> {
+    /// Returns `None` if the producer is not idempotent.
+    pub(super) fn from_header(header: &BatchHeader) -> Option<Self> {
         let producer_id = header.producer_id;
         let epoch = header.producer_epoch;
         header.has_producer_id().then_some(Self { producer_id, epoch, first: header.base_sequence })
     }
 
-    /// The sequence of a batch that has not been checked.
+    /// Reads the sequence from a batch that has not been validated.
     pub(super) fn in_request(data: &PartitionProduceData) -> Option<Self> {
-        Self::of(&BatchHeader::parse(data.records.as_deref()?).ok()??)
+        Self::from_header(&BatchHeader::parse(data.records.as_deref()?).ok()??)
     }
 
-    /// Sequence numbers wrap around.
+    /// Whether this batch begins after the sequence number `other`. Sequence numbers wrap around.
     const fn is_after(self, other: i32) -> bool {
         let distance = self.first.wrapping_sub(other) & i32::MAX;
         distance > 0 && distance < 1 << 30
@@ -70,22 +72,31 @@ type Hashed = (u64, PartitionId);
 
 fn hash(call: &Call, (name, id, partition): Place<'_>) -> Hashed {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    let by_name = || {
-        // If undo has replaced a namesake, that may have taken the batches that were refused here before.
-        let image = call.context.image();
-        let has_replaced =
-            |id: &TopicId| undo::source(&image, *id).is_some_and(|it| it.namesake.is_some());
-        hasher.hash_one((name, image.topics.id(name).filter(has_replaced)))
-    };
-    (if call.version >= 13 { hasher.hash_one(id) } else { by_name() }, partition)
+    // From version 13 on, Produce names topics by id.
+    if call.version >= 13 {
+        return (hasher.hash_one(id), partition);
+    }
+
+    // If undo has replaced a topic of the same name, that topic may have taken the batches that
+    // were refused here before. The id keeps the two apart.
+    let image = call.context.image();
+    let replacing_id = image
+        .topics
+        .id(name)
+        .filter(|id| undo::source(&image, *id).is_some_and(|source| source.namesake.is_some()));
+    (hasher.hash_one((name, replacing_id)), partition)
 }
 
 /// Records that a batch is in its log: the refusals up to it are settled. Usually it costs one atomic load.
 pub(super) fn settle(call: &Call, place: Place<'_>, batch: Option<Sequence>) {
     let refused = &call.context.refused_batches;
-    if let Some(batch) = batch.filter(|batch| refused.may_have(place.2, *batch)) {
+    if let Some(batch) = batch
+        && refused.may_have(place.2, batch)
+    {
         let now = call.context.clock.monotonic();
-        refused.update(hash(call, place), batch, now, |known| known.filter(|it| it.follows(batch)));
+        refused.update(hash(call, place), batch, now, |earliest| {
+            earliest.filter(|earliest| earliest.follows(batch))
+        });
     }
 }
 
@@ -117,6 +128,7 @@ pub(super) fn may_overtake(call: &Call, place: Place<'_>, batch: Sequence) -> bo
 /// The earliest batch of a producer in a partition that may come again.
 #[derive(Clone, Copy, Debug)]
 struct Earliest {
+    /// The sequence number of the batch's first record.
     sequence: i32,
     seen_at: Millis,
     /// Whether the log has refused this batch because it does not know the producer.
@@ -124,21 +136,27 @@ struct Earliest {
 }
 
 impl Earliest {
+    /// Whether `batch` is the retry of this batch, which the log may take now.
     const fn admits(self, batch: Sequence) -> bool {
         self.is_unknown && self.sequence == batch.first
     }
 
+    /// Whether this batch comes after `batch`.
     const fn follows(self, batch: Sequence) -> bool {
         self.sequence != batch.first && !batch.is_after(self.sequence)
     }
 }
 
+/// A partition, a producer's id and its epoch.
 type Key = (Hashed, i64, i16);
 
+/// The entries in two generations. When the young one is full or old enough, the old one is
+/// dropped.
 #[derive(Debug, Default)]
 struct Generations {
     young: HashMap<Key, Earliest>,
     old: HashMap<Key, Earliest>,
+    /// When the young generation began.
     since: Millis,
 }
 
@@ -162,11 +180,13 @@ impl RefusedBatches {
             [producer_id.wrapping_mul(7_919).wrapping_add(partition.into()) as usize % COUNTS]
     }
 
+    /// Whether the producer of `batch` may have an entry. `false` is certain, and takes no lock.
     fn may_have(&self, partition: PartitionId, batch: Sequence) -> bool {
         self.count(partition, batch.producer_id).load(Ordering::Acquire) > 0
     }
 
-    /// Replaces the entry of the batch's producer by the result of `change`, and returns that.
+    /// Replaces the entry of the batch's producer by the result of `change`, and returns the new
+    /// entry.
     fn update(
         &self,
         place: Hashed,
@@ -174,31 +194,40 @@ impl RefusedBatches {
         now: Millis,
         change: impl FnOnce(Option<Earliest>) -> Option<Earliest>,
     ) -> Option<Earliest> {
-        let (mut all, key) = (self.generations.lock(), (place, batch.producer_id, batch.epoch));
-        if all.young.len() >= GENERATION_MAX || now - all.since >= GENERATION_MS {
-            for ((_, partition), producer_id, _) in all.old.keys() {
+        let mut generations = self.generations.lock();
+        if generations.young.len() >= GENERATION_MAX || now - generations.since >= GENERATION_MS {
+            for ((_, partition), producer_id, _) in generations.old.keys() {
                 self.count(*partition, *producer_id).fetch_sub(1, Ordering::AcqRel);
             }
-            all.old = std::mem::take(&mut all.young);
-            all.since = now;
+            generations.old = std::mem::take(&mut generations.young);
+            generations.since = now;
         }
-        let before = all.young.remove(&key).or_else(|| all.old.remove(&key));
+
+        let key = (place, batch.producer_id, batch.epoch);
+        let before = generations.young.remove(&key).or_else(|| generations.old.remove(&key));
         let after = change(before);
         let count = self.count(place.1, batch.producer_id);
         count.fetch_add(after.is_some().into(), Ordering::AcqRel);
         count.fetch_sub(before.is_some().into(), Ordering::AcqRel);
-        all.young.extend(after.map(|earliest| (key, earliest)));
+        generations.young.extend(after.map(|earliest| (key, earliest)));
         after
     }
 
+    /// Records that `batch` was refused with `code`.
     fn note(&self, place: Hashed, batch: Sequence, code: ErrorCode, now: Millis) {
         let is_unknown = code == ErrorCode::UnknownProducerId;
-        self.update(place, batch, now, |known| match known {
-            Some(one) if batch.is_after(one.sequence) && now - one.seen_at < GIVEN_UP_MS => known,
+        self.update(place, batch, now, |entry| match entry {
+            // An earlier batch is still expected.
+            Some(earliest)
+                if batch.is_after(earliest.sequence) && now - earliest.seen_at < GIVEN_UP_MS =>
+            {
+                entry
+            }
             _ if is_unknown || code.is_retriable() => {
-                let is_unknown = is_unknown || known.is_some_and(|one| one.admits(batch));
+                let is_unknown = is_unknown || entry.is_some_and(|earliest| earliest.admits(batch));
                 Some(Earliest { sequence: batch.first, seen_at: now, is_unknown })
             }
+            // After a final error the batch does not come again.
             _ => None,
         });
     }
@@ -206,10 +235,11 @@ impl RefusedBatches {
     /// Whether the batch was refused as an unknown producer's, and no earlier one has been seen.
     fn is_earliest(&self, place: Hashed, batch: Sequence, now: Millis) -> bool {
         // An earlier batch is recorded on arrival: the next may be here before the partition has refused this one.
-        let this = Earliest { sequence: batch.first, seen_at: now, is_unknown: false };
-        let earlier = |one: Earliest| if one.follows(batch) { this } else { one };
-        self.update(place, batch, now, |known| known.map(earlier))
-            .is_some_and(|it| it.admits(batch))
+        let arrived = Earliest { sequence: batch.first, seen_at: now, is_unknown: false };
+        let entry = self.update(place, batch, now, |entry| {
+            entry.map(|earliest| if earliest.follows(batch) { arrived } else { earliest })
+        });
+        entry.is_some_and(|earliest| earliest.admits(batch))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Limits the memory of the responses to long requests until they are sent. Only counts: `long` lets requests wait.
+//! Limits the memory that the responses to long requests hold until they are sent. This module only
+//! counts the bytes; `long` makes requests wait.
 //!
 //! ```text
 //! in use                    a large response is let in
@@ -33,6 +34,7 @@ pub(super) struct Need {
     pub(super) is_urgent: bool,
 }
 
+/// The bytes that unsent responses hold, and their limit.
 #[derive(Default)]
 pub(super) struct ResponseMemory {
     pub(super) max: AtomicUsize,
@@ -43,7 +45,7 @@ pub(super) struct ResponseMemory {
     shared: Mutex<HashMap<(usize, usize), Weak<Charge>>>,
 }
 
-/// Bytes that count until this is dropped.
+/// Bytes that count towards the limit until this value is dropped.
 pub(super) struct Charge {
     memory: Arc<ResponseMemory>,
     /// None for shared bytes.
@@ -57,12 +59,13 @@ struct Unsent {
     _shared: Option<Arc<Charge>>,
     _own: Charge,
     _connection: Arc<()>,
-    /// Freeing a hundred megabytes takes ten milliseconds.
+    /// Dropped on another thread, because freeing a hundred megabytes takes ten milliseconds.
     piece: DropAside<Bytes>,
 }
 
 impl ResponseMemory {
-    /// The size does not matter: the last response may exceed the limit, so that none is too large for ever.
+    /// Whether a response of `client` may be let in. Its size does not matter: the last response
+    /// may exceed the limit, so that no response is too large for ever.
     pub(super) fn has_room(&self, client: &Usage, need: Need) -> bool {
         let max = self.max.load(Relaxed);
         let limit = match client.unsent.load(Relaxed) {
@@ -81,7 +84,11 @@ impl ResponseMemory {
         Charge { memory: self.clone(), client: client.cloned(), bytes }
     }
 
-    /// Charges a response, which then holds a clone of `connection`. Without `reserved` room it may be refused.
+    /// Charges the memory of `outgoing` until its last piece has been sent. Until then the response
+    /// also holds a clone of `connection`.
+    ///
+    /// # Errors
+    /// There is no room, and none was `reserved`. The error is the room to wait for.
     pub(super) fn admit(
         self: &Arc<Self>,
         client: &Arc<Usage>,
@@ -93,24 +100,33 @@ impl ResponseMemory {
         if bytes <= FREE_BYTES {
             return Ok(());
         }
-        let key = match outgoing.tail.last() {
+
+        // The last piece may be shared with other responses. It is charged only once, for all of
+        // them.
+        let shared_key = match outgoing.tail.last() {
             Some(Part::Shared(piece)) => Some((piece.as_ptr().addr(), piece.len())),
             _ => None,
         };
-        let own_bytes = bytes - key.map_or(0, |(_, len)| len);
-        let mut known = self.shared.lock();
-        let mut shared = key.and_then(|key| known.get(&key)?.upgrade());
+        let own_bytes = bytes - shared_key.map_or(0, |(_, len)| len);
+        let mut shared_charges = self.shared.lock();
+        let mut shared =
+            shared_key.and_then(|shared_key| shared_charges.get(&shared_key)?.upgrade());
         let is_paid = reserved.is_some() || (shared.is_some() && own_bytes <= FREE_BYTES);
-        let need = Need { bytes, is_urgent: key.is_some() };
+        let need = Need { bytes, is_urgent: shared_key.is_some() };
         if !is_paid && !self.has_room(client, need) {
             return Err(need);
         }
-        if let Some(key) = key
+
+        if let Some(key @ (_, len)) = shared_key
             && shared.is_none()
         {
-            known.retain(|_, charge| charge.strong_count() > 0);
-            known.insert(key, Arc::downgrade(shared.insert(Arc::new(self.charge(None, key.1)))));
+            shared_charges.retain(|_, charge| charge.strong_count() > 0);
+            let charge = Arc::new(self.charge(None, len));
+            shared_charges.insert(key, Arc::downgrade(&charge));
+            shared = Some(charge);
         }
+
+        // Tie the charges to the last piece, which the connection drops when it has sent it.
         let piece = match outgoing.tail.pop() {
             None => std::mem::take(&mut outgoing.head).freeze(),
             Some(Part::Bytes(piece)) => piece.freeze(),

@@ -1,4 +1,5 @@
-//! A frame with stored records in it, which are read from their files only while they are sent.
+//! Builds a response frame with stored records in it, which are read from their files only while
+//! they are sent.
 //!
 //! The caller writes the fields around the records by the generated codec. Only the lengths that span several pieces
 //! are written here. After the frame's length is written, exactly so many bytes must follow. A file that has become
@@ -68,30 +69,40 @@ impl Rope {
         }
     }
 
-    /// Reads the small slices. Large ones are sent from their files. Leaves no empty slice, and after an error none.
+    /// Reads those of `slices` into memory that will be copied into the frame. Large ones are sent
+    /// from their files. Removes the empty slices, and after an error all slices.
     pub(super) fn load(&self, slices: &mut Vec<RecordsSlice>) -> io::Result<()> {
         slices.retain(|slice| slice.len > 0);
         let mut copied_bytes = self.copied_bytes;
-        let small = slices.iter_mut().filter(|slice| is_copied(slice.len, &mut copied_bytes));
-        let loaded = small.filter(|slice| slice.bytes().is_none()).try_for_each(|slice| {
+        for slice in slices.iter_mut() {
+            if !reserve_copy(slice.len, &mut copied_bytes) || slice.bytes().is_some() {
+                continue;
+            }
             let mut bytes = Vec::new();
-            slice.read_into(&mut bytes).map(|()| *slice = RecordsSlice::in_memory(bytes.into()))
-        });
-        loaded.inspect_err(|_| slices.clear())
+            if let Err(error) = slice.read_into(&mut bytes) {
+                slices.clear();
+                return Err(error);
+            }
+            *slice = RecordsSlice::in_memory(bytes.into());
+        }
+        Ok(())
     }
 
-    /// Writes loaded records with their length.
+    /// Writes records with their length, after [`Self::load`]. Small slices are copied into the
+    /// frame, and each other slice becomes a piece of its own.
     pub(super) fn records(&mut self, slices: Vec<RecordsSlice>) {
         self.count(slices.iter().map(|slice| slice.len).sum());
         for slice in slices {
             let part = match slice.bytes() {
-                Some(bytes) if is_copied(slice.len, &mut self.copied_bytes) => {
+                Some(bytes) if reserve_copy(slice.len, &mut self.copied_bytes) => {
                     self.writer.put(bytes);
                     continue;
                 }
                 Some(bytes) => Part::Shared(bytes.clone()),
                 None => Part::File(slice),
             };
+
+            // End the current piece, and begin a new one for the fields after these records.
             let mut done = std::mem::replace(&mut self.writer, Writer::with_capacity(64));
             self.writer.resume_errors(done.take_errors());
             self.pieces.push(Part::Bytes(done.into_buffer()));
@@ -100,12 +111,13 @@ impl Rope {
         }
     }
 
-    /// Ends the frame.
+    /// Ends the frame, and writes its length in front.
     pub(super) fn finish(mut self) -> Outgoing {
         let errors = self.writer.take_errors();
         if self.pieces.is_empty() {
             return Outgoing { errors, ..end_frame(self.writer.into_buffer(), 0).into() };
         }
+
         self.pieces.push(Part::Bytes(self.writer.into_buffer()));
         let more_bytes = self.pieces.iter().skip(1).map(Part::len).sum();
         let mut pieces = self.pieces.into_iter();
@@ -117,9 +129,11 @@ impl Rope {
     }
 }
 
-/// Whether a slice of `len` bytes is copied into the frame. Counts it if so.
-fn is_copied(len: usize, copied_bytes: &mut usize) -> bool {
+/// Whether a slice of `len` bytes is copied into the frame. If so, adds it to `copied_bytes`.
+fn reserve_copy(len: usize, copied_bytes: &mut usize) -> bool {
     let fits = len <= COPY_BYTES_MAX && *copied_bytes + len <= COPIED_BYTES_MAX;
-    *copied_bytes += if fits { len } else { 0 };
+    if fits {
+        *copied_bytes += len;
+    }
     fits
 }

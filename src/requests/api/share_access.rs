@@ -16,7 +16,8 @@ pub(super) fn is_member_id(id: &str) -> bool {
     (1..=36).contains(&id.encode_utf16().count())
 }
 
-/// The member that sends a request, in Kafka's order of checks.
+/// Identifies the member that sends a request, and checks its permission on the group. The checks
+/// are in Kafka's order.
 ///
 /// # Errors
 /// `UNSUPPORTED_VERSION` without share groups, `INVALID_REQUEST` without a group or with a wrong member id, and the
@@ -56,7 +57,7 @@ pub(super) struct Topics(HashMap<TopicId, Access>);
 
 impl Topics {
     /// Checks the caller's access to the topics of the given partitions.
-    pub(super) async fn of(
+    pub(super) async fn authorize(
         call: &Call,
         permission: &Permission,
         partitions: impl Iterator<Item = TopicIdPartition>,
@@ -66,17 +67,20 @@ impl Topics {
         for id in partitions {
             *counts.entry(id.topic_id).or_default() += 1;
         }
-        let mut all = HashMap::with_capacity(counts.len());
+
+        let mut accesses = HashMap::with_capacity(counts.len());
         for (id, count) in counts {
             pause_if_due().await;
             let access = match image.topics.name(id) {
                 None => Access::Unknown,
-                Some(name) if call.may_all(permission, name, count).await => Access::Granted,
+                Some(name) if call.may_with_references(permission, name, count).await => {
+                    Access::Granted
+                }
                 Some(_) => Access::Denied,
             };
-            all.insert(id, access);
+            accesses.insert(id, access);
         }
-        Self(all)
+        Self(accesses)
     }
 
     /// Whether the topic exists.

@@ -6,7 +6,7 @@ use vltava_protocol::types::TopicIdPartition;
 
 /// Ends a member's session, if there is one.
 pub(super) fn end(context: &Context, member: &Member) {
-    let ended = context.share_sessions.of(member).end(member);
+    let ended = context.share_sessions.lock_shard(member).end(member);
     if let Some(partitions) = ended {
         release(context, member, &partitions);
     }
@@ -23,11 +23,14 @@ pub(crate) fn disconnected(context: &Context, session: &Session) {
 /// Releases the member's records. That is done at once, so that a member that comes back keeps the records that it
 /// acquires then.
 fn release(context: &Context, member: &Member, partitions: &[TopicIdPartition]) {
-    let shares =
-        partitions.iter().filter_map(|id| context.share_partitions.get(&member.group, *id));
-    shares.for_each(|share| share.release(&member.id));
+    for id in partitions {
+        if let Some(share) = context.share_partitions.get(&member.group, *id) {
+            share.release(&member.id);
+        }
+    }
+
     // Holding the sessions lock keeps a new member from opening a share partition meanwhile.
-    let sessions = context.share_sessions.of(member);
+    let sessions = context.share_sessions.lock_shard(member);
     if !sessions.has_group(&member.group) {
         context.share_partitions.forget_group(&member.group);
     }

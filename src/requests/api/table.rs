@@ -164,7 +164,10 @@ static TABLE: &[Row] = &[
 
 /// The row of `key` on a listener of `kind`; none if it is not served there.
 pub(crate) fn find(key: ApiKey, kind: ListenerKind) -> Option<&'static Row> {
-    TABLE.iter().find(|row| row.key == key).filter(|_| key.is_served_by(kind))
+    if !key.is_served_by(kind) {
+        return None;
+    }
+    TABLE.iter().find(|row| row.key == key)
 }
 
 /// The APIs that a listener of `kind` serves, by key.
@@ -188,11 +191,11 @@ where
     F: Future<Output = R::Response> + 'static,
 {
     let head = call.head();
-    let charge = TimeCharge::of::<R>(&call);
+    let charge = TimeCharge::new::<R>(&call);
     Box::pin(async move {
         let mut response = handler(call, request).await;
         if let Some(charge) = charge {
-            charge.take(&mut response);
+            charge.apply(&mut response);
         }
         frame::<R>(head, &response)
     })

@@ -63,26 +63,30 @@ pub(super) async fn is_encrypted(replica: &Arc<Replica>) -> Result<bool, ErrorCo
     Ok(log.encryption_key.is_some() || (has_keys && !log.encryption_off))
 }
 
-/// Passes the change of a table's entry to the controller: a broker's commit, or an operator's command.
+/// Passes the change of a table's entry to the controller: a broker's commit, or an operator's
+/// command. A request with an order for the table's writer is answered here instead.
 pub(super) async fn alter(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
 ) -> Result<IncrementalAlterConfigsResponse, ApiError> {
-    if let Some((order, resource)) =
-        request.unknown_tags.get(tag::TABLES).zip(request.resources.first())
+    if let Some(order) = request.unknown_tags.get(tag::TABLES)
+        && let Some(resource) = request.resources.first()
     {
         let outcome = table_orders::answer(call, &resource.resource_name, order).await?;
         let mut response = IncrementalAlterConfigsResponse::default();
         response.unknown_tags.push(tag::TABLES, encode(&outcome).as_bytes());
         return Ok(response);
     }
+
     if !call.may_cluster(&permissions::COMMIT_TABLE).await {
         call.check_cluster(&permissions::ALTER_TABLE).await?;
     }
-    // Brokers send their commits to a controller, so this file was typed by an operator.
+
+    // Brokers send their commits straight to a controller. So on a broker's listener, an operator
+    // has typed the name of the metadata file, and it may be wrong.
     if let Some([_, Some(entry)]) = request.resources.first().and_then(swapped)
         && !entry.is_external
-        && !call.session.is_controllers()
+        && !call.session.is_on_controller_listener()
         && has_metadata_file(&call.context, &entry).await != Some(true)
     {
         let why = "The broker does not find this metadata file in its iceberg.location.";
@@ -91,13 +95,13 @@ pub(super) async fn alter(
     Ok(forward::ask(call, request, None).await?)
 }
 
+/// Whether the store has the metadata file of `entry`. Returns `None` if this broker has no store,
+/// or the entry names no file in it.
 async fn has_metadata_file(context: &Context, entry: &Entry) -> Option<bool> {
     let lake = context.tables.lake.get()?;
     let key = lake.key(entry.metadata.as_ref()?)?;
-    Some(matches!(
-        timeout(STORE_MAX, lake.store.find(&key, Some(0..1), 1)).await,
-        Ok(Ok(Found::Object(_)))
-    ))
+    let found = timeout(STORE_MAX, lake.store.find(&key, Some(0..1), 1)).await;
+    Some(matches!(found, Ok(Ok(Found::Object(_)))))
 }
 
 /// Replaces a table's entry if it is still `before`, and waits until this broker's metadata shows that.
@@ -113,65 +117,95 @@ pub async fn swap(
     for result in answer.map_err(|code| ClientError::Api(code.into()))?.responses {
         ClientError::check(result.error_code, result.error_message)?;
     }
+
     let mut shown = context.shown.subscribe();
     let changed = shown.wait_for(|_| tables::entry(&context.image(), name).as_ref() != before);
-    let late = |_| ClientError::Timeout("this broker's metadata does not show it".to_owned());
-    timeout(Duration::from_millis(COMMIT_MS.into()), changed).await.map(drop).map_err(late)
+    timeout(Duration::from_millis(COMMIT_MS.into()), changed)
+        .await
+        .map(drop)
+        .map_err(|_| ClientError::Timeout("this broker's metadata does not show it".to_owned()))
 }
 
-/// All tables, with the reports of this broker's writers.
+/// The status of each table, with the report of its writer if that runs on this broker.
 pub(super) fn statuses(context: &Context) -> Vec<Status> {
     let image = context.image();
     let mut writers = context.tables.writers.lock().clone();
-    let status = |id, topic: &str, writer: Option<Writing>| {
-        let living = image.topics.by_id(id);
-        let mode = living.map(|_| tables::mode(&image, topic));
-        let name = match mode {
-            Some(Some(Mode::Bytes)) => "bytes",
-            Some(Some(Mode::Schema)) => "schema",
-            Some(Some(Mode::Last)) => "last",
-            Some(None) => "off",
-            None => "deleted",
-        };
-        Status {
-            topic: topic.to_owned(),
-            mode: name.to_owned(),
-            broker: mode.flatten().and_then(|_| living?.partition(0)?.leader()),
-            problems: writer
-                .iter()
-                .flat_map(|it| problems_of(context, &image, topic, it))
-                .collect(),
-            writer,
-            ..Status::default()
+
+    let mut statuses = Vec::new();
+    for (name, entry) in tables::entries(&image) {
+        let writer = writers.remove(&entry.topic_id);
+        let mut status = topic_status(context, &image, entry.topic_id, &entry.topic, writer);
+        status.problems.extend(missing_tail_problem(context, &entry));
+        statuses.push(Status { name: name.to_owned(), entry: Some(entry), ..status });
+    }
+
+    // The remaining writers belong to topics whose table has no entry yet.
+    for (id, writer) in writers {
+        if let Some(topic) = image.topics.name(id) {
+            statuses.push(topic_status(context, &image, id, topic, Some(writer)));
         }
-    };
-    let mut all = Vec::from_iter(tables::entries(&image).map(|(name, entry)| {
-        let mut found = status(entry.topic_id, &entry.topic, writers.remove(&entry.topic_id));
-        found.problems.extend(lack_of(context, &entry));
-        Status { name: name.to_owned(), entry: Some(entry), ..found }
-    }));
-    all.extend(
-        writers
-            .into_iter()
-            .filter_map(|(id, it)| Some(status(id, image.topics.name(id)?, Some(it)))),
-    );
-    all
+    }
+    statuses
 }
 
-/// The problems of this broker's writers.
+/// The part of a table's status that follows from its topic and its writer.
+fn topic_status(
+    context: &Context,
+    image: &Image,
+    id: TopicId,
+    topic: &str,
+    writer: Option<Writing>,
+) -> Status {
+    let existing = image.topics.by_id(id);
+    let (mode, broker) = match existing {
+        None => ("deleted", None),
+        Some(existing) => {
+            // The leader of partition 0 writes the table.
+            let leader = existing.partition(0).and_then(|partition| partition.leader());
+            match tables::mode(image, topic) {
+                Some(Mode::Bytes) => ("bytes", leader),
+                Some(Mode::Schema) => ("schema", leader),
+                Some(Mode::Last) => ("last", leader),
+                None => ("off", None),
+            }
+        }
+    };
+    let problems =
+        writer.iter().flat_map(|writer| writer_problems(context, image, topic, writer)).collect();
+    Status {
+        topic: topic.to_owned(),
+        mode: mode.to_owned(),
+        broker,
+        problems,
+        writer,
+        ..Status::default()
+    }
+}
+
+/// The problems of this broker's writers, and of the tables that lack the end of a deleted topic.
+/// Of the brokers that have noted such a lack, the one with the lowest id reports it.
 pub(super) fn problems(context: &Context) -> Vec<Problem> {
     let image = context.image();
     let writers = context.tables.writers.lock();
     let named = writers.iter().filter_map(|(id, writer)| Some((image.topics.name(*id)?, writer)));
     let entries = tables::entries(&image).map(|(_, entry)| entry);
-    let lacking = entries.filter(|it| it.lacking.keys().next() == Some(&context.node_id));
-    let written = named.flat_map(|(topic, writer)| problems_of(context, &image, topic, writer));
-    written.chain(lacking.filter_map(|entry| lack_of(context, &entry))).collect()
+    let lacking = entries.filter(|entry| entry.lacking.keys().next() == Some(&context.node_id));
+    let written = named.flat_map(|(topic, writer)| writer_problems(context, &image, topic, writer));
+    written.chain(lacking.filter_map(|entry| missing_tail_problem(context, &entry))).collect()
 }
 
-fn lack_of(context: &Context, Entry { topic, lacking, .. }: &Entry) -> Option<Problem> {
-    lacking.values().find(|it| it.last > Some(context.clock.now() - REPORTED_MS))?;
-    let total = lacking.values().map(|it| it.total).fold(0, i64::saturating_add);
+/// The problem that a table lacks the last records of its deleted topic, if that was noted
+/// recently.
+fn missing_tail_problem(
+    context: &Context,
+    Entry { topic, lacking, .. }: &Entry,
+) -> Option<Problem> {
+    let is_recent =
+        lacking.values().any(|count| count.last > Some(context.clock.now() - REPORTED_MS));
+    if !is_recent {
+        return None;
+    }
+    let total = lacking.values().map(|count| count.total).fold(0, i64::saturating_add);
     Some(problem(
         Code::TableDiffers,
         topic,
@@ -179,20 +213,30 @@ fn lack_of(context: &Context, Entry { topic, lacking, .. }: &Entry) -> Option<Pr
     ))
 }
 
+/// Makes a problem of the table of `topic`. `text` is its state, optionally followed by `: ` and
+/// details.
 fn problem(code: Code, topic: &str, text: &str) -> Problem {
     let text = text.replace(char::is_control, " ");
-    // The details may have paths with the topic's name.
+    // The summary must not name the topic, and the details may have paths with its name.
     let state = text.split(": ").next().unwrap_or_default();
     code.problem(format!("the table of {topic} (docs/tables.md) {text}"))
         .of_topic(topic, format!("a table {state}"))
 }
 
-fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) -> Vec<Problem> {
+/// The problems in the report of the `writer` of the table of `topic`.
+fn writer_problems(
+    context: &Context,
+    image: &Image,
+    topic: &str,
+    writer: &Writing,
+) -> Vec<Problem> {
     let now = context.clock.now();
-    let mut found = Vec::new();
-    let mut add = |code: Code, text: String| found.push(problem(code, topic, &text));
-    let recent =
-        |count: Count| count.last.filter(|last| *last > now - REPORTED_MS).map(|_| count.total);
+    let mut problems = Vec::new();
+    let mut add = |code: Code, text: String| problems.push(problem(code, topic, &text));
+    let recent = |count: Count| {
+        count.last.is_some_and(|last| last > now - REPORTED_MS).then_some(count.total)
+    };
+
     let lag_ms = now - writer.current_at;
     if let Some(why) = &writer.failure {
         add(Code::TableBehind, format!("is not kept up: {why}"));
@@ -200,6 +244,7 @@ fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) 
     {
         add(Code::TableBehind, format!("has not caught up for {} minutes", lag_ms / 60_000));
     }
+
     if let Some(total) = recent(writer.missed) {
         add(
             Code::TableDiffers,
@@ -218,24 +263,28 @@ fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) 
     if let Some(url) = writer.damaged.first() {
         add(Code::TableDiffers, format!("has a data file that is damaged or missing: {url}"));
     }
-    let is_clear = |tag: &&str| writer.masked.as_ref().is_some_and(|tags| !tags.contains(*tag));
-    if let Some(tag) = tables::masked_tags(image, topic).find(is_clear) {
+
+    let is_unmasked = |tag: &&str| writer.masked.as_ref().is_some_and(|tags| !tags.contains(*tag));
+    if let Some(tag) = tables::masked_tags(image, topic).find(is_unmasked) {
         add(Code::TableUnmasked, format!("has earlier rows in which the tag {tag} is not masked"));
     }
+
     if let Some(total) = recent(writer.rejected) {
         add(
             Code::TableRejects,
             format!("has {total} records that fit no columns: _kafka.error says why"),
         );
     }
-    found
+    problems
 }
 
-/// The reason why tables may have records of the topics of this name. The files of a dropped table count too.
-pub(super) async fn with_records_of(context: &Context, topic: &str) -> Option<String> {
+/// Returns a warning if tables may have records of any topic that had the name `topic`. The files
+/// of a dropped table count too.
+pub(super) async fn warn_of_remaining_records(context: &Context, topic: &str) -> Option<String> {
     let image = context.image();
-    let own = tables::entries(&image).filter(|(_, entry)| entry.topic == topic);
-    let mut places = Vec::from_iter(own.map(|(name, entry)| format!("{name} in {}", entry.folder)));
+    let entries = tables::entries(&image).filter(|(_, entry)| entry.topic == topic);
+    let mut places =
+        Vec::from_iter(entries.map(|(name, entry)| format!("{name} in {}", entry.folder)));
     places.extend(tables::unreadable_of(&image, topic).map(str::to_owned));
     if places.is_empty() {
         let folder = format!("{}/{topic}/", context.config.load().iceberg_namespace());
@@ -245,7 +294,9 @@ pub(super) async fn with_records_of(context: &Context, topic: &str) -> Option<St
         };
         places = listed;
     }
-    let text =
-        format!("a table may have records of {topic}, and is not erased: {}", places.join(", "));
-    (!places.is_empty()).then_some(text)
+
+    if places.is_empty() {
+        return None;
+    }
+    Some(format!("a table may have records of {topic}, and is not erased: {}", places.join(", ")))
 }

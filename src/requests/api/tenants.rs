@@ -29,7 +29,8 @@ const UNPACKED_MAX: usize = 1 << 20;
 /// A broker's knowledge of the tenants.
 #[derive(Default)]
 pub struct Tenants {
-    own: Mutex<Vec<Tenant>>,
+    /// What each tenant uses on this broker.
+    local: Mutex<Vec<Tenant>>,
     /// The last answer of each other broker.
     others: Mutex<BTreeMap<NodeId, Vec<Tenant>>>,
     /// The replicas that refuse records.
@@ -39,31 +40,27 @@ pub struct Tenants {
 }
 
 impl Tenants {
-    /// The use on this broker, as it was at the last look.
+    /// What each tenant used on this broker at the last measurement.
     pub fn usage(&self) -> Vec<Tenant> {
-        self.own.lock().clone()
+        self.local.lock().clone()
     }
 
-    /// The reason why a partition does not take these batches.
+    /// Returns the message with which `replica` refuses `batches`, if its tenant is at its limit.
+    ///
+    /// A compacted topic still takes a bounded amount of tombstones, so that the tenant can free
+    /// space.
     #[inline]
     pub fn refusal(&self, replica: &Replica, batches: &[u8]) -> Option<String> {
         if !replica.is_over_quota.load(Relaxed) {
             return None;
         }
-        let finds_value = || {
-            // A producer may give its batch any offset.
-            let mut from = i64::MIN;
-            each_record(batches, &mut from, UNPACKED_MAX, |record| match record.value {
-                Some(_) => ControlFlow::Break(()),
-                None => ControlFlow::Continue(()),
-            })
-        };
-        let deletes = replica.settings().log.compact && matches!(finds_value(), Ok(None));
+
+        let only_deletes = replica.settings().log.compact && has_only_tombstones(batches);
         let mut full = self.full.lock();
-        let (prefix, left) =
+        let (prefix, allowance) =
             full.iter_mut().find(|(prefix, _)| replica.name.topic.starts_with(*prefix))?;
-        if deletes && *left > 0 {
-            *left = left.saturating_sub(batches.len() as u64);
+        if only_deletes && *allowance > 0 {
+            *allowance = allowance.saturating_sub(batches.len() as u64);
             return None;
         }
         Some(format!(
@@ -72,95 +69,148 @@ impl Tenants {
     }
 }
 
+/// Whether no record in `batches` has a value. Returns `false` if they cannot be read.
+fn has_only_tombstones(batches: &[u8]) -> bool {
+    // A producer may give its batch any offset.
+    let mut from = i64::MIN;
+    let first_value = each_record(batches, &mut from, UNPACKED_MAX, |record| match record.value {
+        Some(_) => ControlFlow::Break(()),
+        None => ControlFlow::Continue(()),
+    });
+    matches!(first_value, Ok(None))
+}
+
 /// The tenants for whose prefix the caller may describe topics; all for operators and other brokers.
 pub(super) async fn visible(call: &Call) -> Vec<Tenant> {
-    let mut all = call.context.tenants.usage();
-    let hidden = call.denied(&permissions::TENANT, all.iter().map(|it| it.prefix.as_str())).await;
+    let mut tenants = call.context.tenants.usage();
+    let hidden = call
+        .denied(&permissions::TENANT, tenants.iter().map(|tenant| tenant.prefix.as_str()))
+        .await;
     if !hidden.is_empty()
         && !call.may_cluster(&permissions::TENANTS_FOR_BROKER).await
         && !call.may_cluster(&permissions::ALL_TENANTS).await
     {
-        all.retain(|tenant| !hidden.contains(&tenant.prefix));
+        tenants.retain(|tenant| !hidden.contains(&tenant.prefix));
     }
-    all
+    tenants
 }
 
 /// Measures the tenants, and decides which partitions refuse records.
 pub async fn look(context: &Arc<Context>) {
     let image = context.image();
     let limits = tenants::limits(&image);
-    if limits.is_empty() && context.tenants.own.lock().is_empty() {
+    if limits.is_empty() && context.tenants.local.lock().is_empty() {
         return;
     }
+
     if limits.iter().any(|tenant| tenant.bytes_max.is_some()) {
         ask_others(context, &image).await;
     }
     let shared = context.clone();
-    drop(spawn_blocking(move || decide(&shared, &image, limits)).await);
-    // Otherwise a tenant that has deleted records would wait minutes for the next round of retention.
-    let has_deleted = |replica: &&Arc<Replica>| {
-        replica.open_view().is_some_and(|view| {
-            let first_end =
-                view.segments().get(1).map_or(view.log_end_offset(), |next| next.base_offset());
-            view.size() > 0 && first_end <= view.log_start_offset()
-        })
-    };
-    let due = Vec::from_iter(context.tenants.refusing.lock().iter().filter(has_deleted).cloned());
+    drop(spawn_blocking(move || apply_limits(&shared, &image, limits)).await);
+
+    // Remove the segments whose records a tenant has deleted. It would otherwise wait minutes for
+    // the next round of retention.
+    let due: Vec<_> = context
+        .tenants
+        .refusing
+        .lock()
+        .iter()
+        .filter(|replica| has_deleted_segment(replica))
+        .cloned()
+        .collect();
     let now = context.clock.now();
-    for replica in due.iter().filter(|_| !context.partitions.deletions().is_paused()) {
-        drop(timeout(WAIT_MAX, replica.with_log_blocking(move |log| log.drop_deleted(now))).await);
+    for replica in &due {
+        if !context.partitions.deletions().is_paused() {
+            drop(
+                timeout(WAIT_MAX, replica.with_log_blocking(move |log| log.drop_deleted(now)))
+                    .await,
+            );
+        }
     }
 }
 
+/// Whether the first segment of an open log lies wholly before the log's start.
+fn has_deleted_segment(replica: &Arc<Replica>) -> bool {
+    replica.open_view().is_some_and(|view| {
+        let first_end =
+            view.segments().get(1).map_or(view.log_end_offset(), |next| next.base_offset());
+        view.size() > 0 && first_end <= view.log_start_offset()
+    })
+}
+
+/// Asks the other live brokers what the tenants use there. A broker that does not answer keeps its
+/// last answer.
 async fn ask_others(context: &Context, image: &Image) {
     let listener = context.config.load().inter_broker_listener_name();
     let others =
-        Vec::from_iter(image.cluster.alive_brokers().filter(|it| it.id != context.node_id));
+        Vec::from_iter(image.cluster.alive_brokers().filter(|broker| broker.id != context.node_id));
     let asking = others.iter().map(|broker| {
         timeout(WAIT_MAX, async {
-            let at = broker.endpoint(&listener)?;
-            let connection =
-                context.brokers.connections.connection(&host_port(&at.host, at.port)).await.ok()?;
+            let endpoint = broker.endpoint(&listener)?;
+            let connection = context
+                .brokers
+                .connections
+                .connection(&host_port(&endpoint.host, endpoint.port))
+                .await
+                .ok()?;
             Some((broker.id, vltava_client::tenants::ask(&connection).await.ok()?))
         })
     });
     let answers = together(asking).await;
-    let mut known = context.tenants.others.lock();
-    known.extend(answers.into_iter().flatten().flatten());
-    known.retain(|id, _| others.iter().any(|broker| broker.id == *id));
+
+    let mut last_answers = context.tenants.others.lock();
+    last_answers.extend(answers.into_iter().flatten().flatten());
+    last_answers.retain(|id, _| others.iter().any(|broker| broker.id == *id));
 }
 
-fn decide(context: &Context, image: &Image, mut all: Vec<Tenant>) {
+/// Measures what each tenant in `limits` uses on this broker, and marks the replicas that must
+/// refuse records: those of the partitions with a replica on a broker where their tenant is at its
+/// limit.
+fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
     let state = &context.tenants;
     let mut refusing = BTreeMap::new();
-    let mut full = BTreeMap::new();
-    for tenant in &mut all {
-        let partitions =
-            tenants::topics(image, &tenant.prefix).flat_map(|topic| topic.registrations());
-        let here = Vec::from_iter(
-            partitions.filter_map(|(id, known)| Some((context.partitions.get(&id)?, known))),
-        );
-        tenant.bytes = here.iter().map(|(replica, _)| replica.shared_view().size()).sum();
+    let mut new_allowances = BTreeMap::new();
+    for tenant in &mut limits {
+        let replicas: Vec<_> = tenants::topics(image, &tenant.prefix)
+            .flat_map(|topic| topic.registrations())
+            .filter_map(|(id, registration)| Some((context.partitions.get(&id)?, registration)))
+            .collect();
+        tenant.bytes = replicas.iter().map(|(replica, _)| replica.shared_view().size()).sum();
         tenant.partitions = tenants::partitions(image, &tenant.prefix);
         let Some(limit) = tenant.bytes_max else { continue };
-        let is_full = |it: &Tenant| it.prefix == tenant.prefix && it.bytes >= limit;
-        let mut brokers = BTreeSet::from_iter(is_full(tenant).then_some(context.node_id));
-        brokers.extend(
-            state.others.lock().iter().filter(|it| it.1.iter().any(is_full)).map(|it| *it.0),
-        );
-        full.extend(brokers.first().map(|_| (tenant.prefix.clone(), (limit / 10).max(1 << 20))));
-        let over =
-            here.into_iter().filter(|(_, known)| brokers.iter().any(|id| known.is_replica(*id)));
-        refusing.extend(over.map(|(replica, _)| (replica.id, replica)));
+
+        let mut full_brokers = BTreeSet::new();
+        if tenant.bytes >= limit {
+            full_brokers.insert(context.node_id);
+        }
+        for (broker, usages) in state.others.lock().iter() {
+            if usages.iter().any(|usage| usage.prefix == tenant.prefix && usage.bytes >= limit) {
+                full_brokers.insert(*broker);
+            }
+        }
+        if full_brokers.is_empty() {
+            continue;
+        }
+
+        new_allowances.insert(tenant.prefix.clone(), (limit / 10).max(1 << 20));
+        for (replica, registration) in replicas {
+            if full_brokers.iter().any(|broker| registration.is_replica(*broker)) {
+                refusing.insert(replica.id, replica);
+            }
+        }
     }
+
+    // A tenant that was full already keeps what is left of its allowance for tombstones.
     let mut allowances = state.full.lock();
-    allowances.retain(|prefix, _| full.remove(prefix).is_some());
-    allowances.extend(full);
+    allowances.retain(|prefix, _| new_allowances.remove(prefix).is_some());
+    allowances.extend(new_allowances);
     drop(allowances);
-    let before =
+
+    let refused_before =
         std::mem::replace(&mut *state.refusing.lock(), refusing.values().cloned().collect());
-    for replica in before.iter().chain(refusing.values()) {
+    for replica in refused_before.iter().chain(refusing.values()) {
         replica.is_over_quota.store(refusing.contains_key(&replica.id), Relaxed);
     }
-    *state.own.lock() = all;
+    *state.local.lock() = limits;
 }

@@ -65,8 +65,8 @@ impl Meter {
     /// The time so far as a percentage of one second.
     pub(super) fn percent(&self) -> f64 {
         // One second of one thread is 10⁹ ns and 100 percent.
-        let now = self.entered.lock().map_or(Duration::ZERO, |entered| entered.elapsed());
-        (self.spent_ns.load(Ordering::Relaxed) as f64 + now.as_nanos() as f64) / 1e7
+        let current_poll = self.entered.lock().map_or(Duration::ZERO, |entered| entered.elapsed());
+        (self.spent_ns.load(Ordering::Relaxed) as f64 + current_poll.as_nanos() as f64) / 1e7
     }
 }
 
@@ -108,19 +108,22 @@ impl Call {
     /// response. A remote controller may have put its own throttle time there already.
     pub(crate) fn charge_mutations(&self, mutations: Option<&Mutations>, response_ms: &mut i32) {
         // A remote controller tracks the same client's quota separately: the longer throttle time applies.
-        let own =
+        let local_ms =
             mutations.map_or(0, |mutations| mutations.throttle_ms(self.context.clock.monotonic()));
-        let throttle_ms = own.max(Millis::from(*response_ms));
+        let throttle_ms = local_ms.max(Millis::from(*response_ms));
         self.mute(Kind::ControllerMutation, throttle_ms);
         *response_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
     }
 }
 
+/// Mutes a client for `throttle_ms`, if that is positive, and counts the time in the metrics.
 fn mute(context: &Context, session: &Session, client: Client<'_>, kind: Kind, throttle_ms: Millis) {
-    let Some(time) = u64::try_from(throttle_ms).ok().filter(|ms| *ms > 0) else { return };
+    let Ok(time_ms @ 1..) = u64::try_from(throttle_ms) else { return };
     context.quotas.throttled(kind, client, throttle_ms, context.clock.monotonic());
-    session.usage.get().inspect(|usage| usage.throttled(time));
-    session.mute.hold(Duration::from_millis(time));
+    if let Some(usage) = session.usage.get() {
+        usage.add_throttle_time(time_ms);
+    }
+    session.mute.hold(Duration::from_millis(time_ms));
 }
 
 /// Charges the thread time of a request once its response is ready.
@@ -133,12 +136,15 @@ pub(super) struct TimeCharge {
 
 impl TimeCharge {
     /// Creates the charge for a request; none without a quota on thread time, and for requests between nodes.
-    pub(super) fn of<R: Request>(call: &Call) -> Option<Self> {
+    pub(super) fn new<R: Request>(call: &Call) -> Option<Self> {
         let meter = call.meter.clone()?;
         // As in Kafka, nodes have no quotas between each other: throttling would stop the metadata quorum.
         let among_nodes = R::KEY.is_cluster_action()
             || (call.session.kind == ListenerKind::Controller && !R::KEY.is_forwardable());
-        (!among_nodes).then(|| Self {
+        if among_nodes {
+            return None;
+        }
+        Some(Self {
             context: call.context.clone(),
             session: call.session.clone(),
             client_id: call.client_id.clone(),
@@ -147,7 +153,7 @@ impl TimeCharge {
     }
 
     /// Charges the time, mutes the client if it is over its quota, and sets the throttle time in the response.
-    pub(super) fn take(self, response: &mut impl Message) {
+    pub(super) fn apply(self, response: &mut impl Message) {
         let client = Client::new(self.session.principal(), self.client_id.as_deref());
         let now = self.context.clock.monotonic();
         let throttle_ms =

@@ -1,4 +1,5 @@
-//! Limits the time in which a Produce request hands its batches over before it is answered.
+//! Limits how long a Produce request may hand batches to their partitions before it yields its
+//! thread.
 
 use tokio::time::Instant;
 
@@ -8,15 +9,20 @@ use vltava_runtime::turns::TIME_SLICE_MAX;
 #[derive(Debug, Default)]
 pub(super) struct TimeSlice {
     has_begun: bool,
+    /// The end of the slice. Set before the second piece of work.
     until: Option<Instant>,
     is_over: bool,
 }
 
 impl TimeSlice {
-    /// Whether the slice is over and the next piece must wait. Never before the first piece, for which the clock is not
-    /// read: most requests have no other.
+    /// Called before each piece of work. Returns whether the slice is over, so that the piece must
+    /// wait.
+    ///
+    /// The first piece never waits, and the clock is not read for it: most requests have only one.
     pub(super) fn ends(&mut self) -> bool {
-        if std::mem::replace(&mut self.has_begun, true) && !self.is_over {
+        let is_first = !self.has_begun;
+        self.has_begun = true;
+        if !is_first && !self.is_over {
             let now = Instant::now();
             self.is_over = now >= *self.until.get_or_insert(now + TIME_SLICE_MAX);
         }

@@ -24,15 +24,20 @@ use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
 };
 
-/// The version of the CreateTopics request that asks for the controller's defaults, and its timeout in ms.
-const PROBE: (i16, i32) = (7, 5_000);
+/// The version of the CreateTopics request that asks for the controller's defaults.
+const PROBE_VERSION: i16 = 7;
+const PROBE_TIMEOUT_MS: i32 = 5_000;
 
-/// The state by which this broker must apply the rules. None if there are none, or the controller applies them.
-async fn state(context: &Context) -> Option<(Arc<Image>, Arc<Config>)> {
+/// Returns the metadata and the configuration by which this broker must apply the rules. Returns
+/// `None` if there are no rules, or if the controller applies them.
+async fn state_for_local_checks(context: &Context) -> Option<(Arc<Image>, Arc<Config>)> {
     let image = context.image();
     let config = current_config(context, &image);
     TopicRules::of(&config)?;
-    (!context.controller.runs_vltava().await).then_some((image, config))
+    if context.controller.runs_vltava().await {
+        return None;
+    }
+    Some((image, config))
 }
 
 /// Removes the items that `check` refuses, and returns their results.
@@ -42,7 +47,13 @@ fn take_refused<T, R>(
     result: impl Fn(&T, ApiError) -> R,
 ) -> Vec<R> {
     let mut refused = Vec::new();
-    items.retain(|item| check(item).map_err(|error| refused.push(result(item, error))).is_ok());
+    items.retain(|item| match check(item) {
+        Ok(()) => true,
+        Err(error) => {
+            refused.push(result(item, error));
+            false
+        }
+    });
     refused
 }
 
@@ -51,26 +62,32 @@ pub(super) async fn refuse_topics(
     context: &Context,
     request: &mut CreateTopicsRequest,
 ) -> Vec<CreatableTopicResult> {
-    let Some((image, config)) = state(context).await else { return Vec::new() };
+    let Some((image, config)) = state_for_local_checks(context).await else { return Vec::new() };
     let is_new = |topic: &CreatableTopic| image.topics.by_name(&topic.name).is_none();
-    let defaults = defaults(context, &config, request.topics.iter().filter(|it| is_new(it))).await;
+    let new_topics = request.topics.iter().filter(|topic| is_new(topic));
+    let (default_partitions, default_replicas) = find_defaults(context, &config, new_topics).await;
+
     let check = |topic: &CreatableTopic| {
-        let count = |given: i32, default: i32| {
-            usize::try_from(if given == -1 { default } else { given }).unwrap_or(0)
-        };
+        // Clients rely on TOPIC_ALREADY_EXISTS for a topic that is older than the rule.
+        if !is_new(topic) {
+            return Ok(());
+        }
         let (partitions, replicas) = match topic.assignments.first() {
             Some(first) => (topic.assignments.len(), first.broker_ids.len()),
             None => (
-                count(topic.num_partitions, defaults.0),
-                count(topic.replication_factor.into(), defaults.1),
+                count_or_default(topic.num_partitions, default_partitions),
+                count_or_default(topic.replication_factor.into(), default_replicas),
             ),
         };
-        let settings =
-            topic.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
-        let new =
-            Topic { name: &topic.name, partitions, replicas, settings: &settings.collect_map() };
-        // Clients rely on TOPIC_ALREADY_EXISTS for a topic that is older than the rule.
-        if is_new(topic) { check_new_topic(&config, new) } else { Ok(()) }
+        let settings = topic
+            .configs
+            .iter()
+            .filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?)))
+            .collect_map();
+        check_new_topic(
+            &config,
+            Topic { name: &topic.name, partitions, replicas, settings: &settings },
+        )
     };
     take_refused(&mut request.topics, check, |topic, error| CreatableTopicResult {
         name: topic.name.clone(),
@@ -80,34 +97,47 @@ pub(super) async fn refuse_topics(
     })
 }
 
-/// The numbers of partitions and of replicas for topics that name none. They are in the controller's file, so it is
-/// asked to validate such a topic. This broker's values count if it does not tell them.
-async fn defaults<'a>(
+/// A number of partitions or replicas from a request, in which −1 stands for the default.
+fn count_or_default(given: i32, default: i32) -> usize {
+    usize::try_from(if given == -1 { default } else { given }).unwrap_or(0)
+}
+
+/// Returns the default numbers of partitions and of replicas.
+///
+/// The defaults are in the controller's configuration. So if one of `topics` needs them, the
+/// controller is asked to validate such a topic. Otherwise, or if it does not tell them, this
+/// broker's values count.
+async fn find_defaults<'a>(
     context: &Context,
     config: &Config,
     mut topics: impl Iterator<Item = &'a CreatableTopic>,
 ) -> (i32, i32) {
-    let own = (config.num_partitions(), config.default_replication_factor());
-    let needs_them = |topic: &&CreatableTopic| {
+    let local_defaults = (config.num_partitions(), config.default_replication_factor());
+    let Some(example) = topics.find(|topic| {
         topic.assignments.is_empty()
             && (topic.num_partitions == -1 || topic.replication_factor == -1)
+    }) else {
+        return local_defaults;
     };
-    let Some(name) = topics.find(needs_them).map(|topic| topic.name.clone()) else { return own };
+
+    let name = example.name.clone();
     let topic =
         CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..Default::default() };
     let request = CreateTopicsRequest {
         topics: vec![topic],
-        timeout_ms: PROBE.1,
+        timeout_ms: PROBE_TIMEOUT_MS,
         validate_only: true,
         ..Default::default()
     };
-    let asker = context.own_request(PROBE.0, PROBE.1.into());
+    let asker = context.own_request(PROBE_VERSION, PROBE_TIMEOUT_MS.into());
     let response = context.controller.send_with(request, asker).await;
-    let told = response
-        .ok()
-        .and_then(|mut response| response.topics.pop())
-        .filter(|topic| topic.num_partitions > 0 && topic.replication_factor > 0);
-    told.map_or(own, |topic| (topic.num_partitions, topic.replication_factor.into()))
+
+    match response.ok().and_then(|mut response| response.topics.pop()) {
+        Some(topic) if topic.num_partitions > 0 && topic.replication_factor > 0 => {
+            (topic.num_partitions, topic.replication_factor.into())
+        }
+        _ => local_defaults,
+    }
 }
 
 /// Removes the topics that would break a rule with more partitions, and returns their results.
@@ -115,7 +145,7 @@ pub(super) async fn refuse_partitions(
     context: &Context,
     request: &mut CreatePartitionsRequest,
 ) -> Vec<CreatePartitionsTopicResult> {
-    let Some((image, config)) = state(context).await else { return Vec::new() };
+    let Some((image, config)) = state_for_local_checks(context).await else { return Vec::new() };
     take_refused(
         &mut request.topics,
         |topic| check_partition_count(&image, &config, &topic.name, topic.count),
@@ -133,18 +163,18 @@ pub(super) async fn refuse_reassignments(
     context: &Context,
     request: &mut AlterPartitionReassignmentsRequest,
 ) -> Vec<ReassignableTopicResponse> {
-    let Some((image, config)) = state(context).await else { return Vec::new() };
+    let Some((image, config)) = state_for_local_checks(context).await else { return Vec::new() };
     let mut refused = Vec::new();
     for topic in &mut request.topics {
         let name = topic.name.clone();
         let partitions = take_refused(
             &mut topic.partitions,
-            |one| {
-                let target = one.replicas.as_deref();
-                check_reassignment(&image, &config, (&name, one.partition_index), target)
+            |partition| {
+                let target = partition.replicas.as_deref();
+                check_reassignment(&image, &config, (&name, partition.partition_index), target)
             },
-            |one, error| ReassignablePartitionResponse {
-                partition_index: one.partition_index,
+            |partition, error| ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
                 error_code: error.code.code(),
                 error_message: error.message,
                 ..Default::default()
@@ -157,25 +187,28 @@ pub(super) async fn refuse_reassignments(
     refused
 }
 
-/// Refuses those resources among `judged` whose new settings would break a rule.
+/// Applies the rules to new settings. `results` has an entry for each of `resources`; each entry
+/// that has no error yet is replaced by the result of `check`.
 pub(super) async fn refuse_settings<R>(
     context: &Context,
     resources: &[R],
-    mut judged: Vec<Result<(), ApiError>>,
+    mut results: Vec<Result<(), ApiError>>,
     check: fn(&Image, &Config, &R) -> Result<(), ApiError>,
 ) -> Vec<Result<(), ApiError>> {
-    let Some((image, config)) = state(context).await else { return judged };
-    for (resource, judgement) in resources.iter().zip(&mut judged).filter(|(_, it)| it.is_ok()) {
-        *judgement = check(&image, &config, resource);
+    let Some((image, config)) = state_for_local_checks(context).await else { return results };
+    for (resource, result) in resources.iter().zip(&mut results) {
+        if result.is_ok() {
+            *result = check(&image, &config, resource);
+        }
     }
-    judged
+    results
 }
 
 /// Whether a change of settings may come from the sync of a mirror: a resource in `names` is a mirrored topic, and the
 /// caller may change the cluster's settings, as the owner of a link does. False if there are no rules.
 pub(super) async fn may_sync_mirror(call: &Call, names: &[&str]) -> bool {
     let image = call.context.image();
-    let matters = names.iter().any(|name| mirrors::is_mirrored(&image, name))
+    let is_mirror_with_rules = names.iter().any(|name| mirrors::is_mirrored(&image, name))
         && TopicRules::of(&current_config(&call.context, &image)).is_some();
-    matters && call.may_cluster(&permissions::INCREMENT_CONFIGS).await
+    is_mirror_with_rules && call.may_cluster(&permissions::INCREMENT_CONFIGS).await
 }

@@ -18,6 +18,8 @@ use vltava_runtime::together::together;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 /// Sends a request to the shard of `transactional_id`, with a new producer id if the shard needs one.
+///
+/// `request` makes the request for each attempt. It gets the new producer id, or `None` at first.
 pub(crate) async fn ask(
     call: &Call,
     transactional_id: &str,
@@ -58,15 +60,16 @@ pub(super) async fn ask_here(
     Ok(reply)
 }
 
-/// The error for a fenced producer in older versions of an API (KIP-588).
-pub(crate) fn fenced_before(first: i16, version: i16, code: ErrorCode) -> ErrorCode {
+/// Replaces PRODUCER_FENCED by the error that clients expect before `first_version` of an API
+/// (KIP-588).
+pub(crate) fn fenced_before(first_version: i16, version: i16, code: ErrorCode) -> ErrorCode {
     match code {
-        ErrorCode::ProducerFenced if version < first => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::ProducerFenced if version < first_version => ErrorCode::InvalidProducerEpoch,
         code => code,
     }
 }
 
-/// Lets the broker `leader` write markers.
+/// Has the broker `leader`, which may be this node, write the markers in `request`.
 ///
 /// # Errors
 /// An error to retry after: the leader could not be reached.
@@ -78,6 +81,7 @@ pub async fn send_markers(
     if leader == context.node_id {
         return Ok(write_txn_markers::write(context, request).await);
     }
+
     let markers = request.markers.into_iter();
     let sent = together(markers.map(|marker| context.markers.ask(leader, marker))).await;
     // All markers fail if the leader does not answer. The caller repeats those without a result.

@@ -16,66 +16,92 @@ use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, Creat
 use vltava_replicas::partition::undo::holdings;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
-/// Answers the question what can be undone, if `asked` has it.
+/// If the tags of a request ask what can be undone, adds this broker's holdings to the tags of the
+/// response.
+///
+/// The question is empty for `vltava undo` itself, and has the name of a topic for a purge.
 pub(super) async fn list(
     call: &Call,
-    asked: &UnknownTags,
-    answer: &mut UnknownTags,
+    request_tags: &UnknownTags,
+    response_tags: &mut UnknownTags,
 ) -> Result<(), ErrorCode> {
-    let (context, Some(topic)) = (&call.context, asked.get(tag::UNDO)) else { return Ok(()) };
+    let Some(topic) = request_tags.get(tag::UNDO) else { return Ok(()) };
     call.check_cluster(&permissions::UNDO_LIST).await?;
+    let context = &call.context;
     let Some(logs) = &context.logs else { return Ok(()) };
+
     let topic = std::str::from_utf8(topic).ok().filter(|topic| !topic.is_empty());
     let shown = *context.shown.borrow();
     let image = context.image();
     let config = context.config.load_full();
     let window_ms = config.undo_window_ms();
     let orders = config.undo_purge_orders().to_vec();
-    // A purge reads the disks themselves, and needs no offsets.
+
+    // A purge reads the disks themselves, and needs no offsets of groups.
     let needs_offsets = window_ms > 0 && topic.is_none();
     let is_keeping = needs_offsets && !has_kept(context, &image).await;
-    let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| needs_offsets);
-    let shards = offsets.into_iter().flat_map(|it| it.partitions.iter());
-    let unasked = shards.filter(|(_, it)| it.leader != context.node_id).map(|(at, _)| at).collect();
+    // The partitions of the offsets topic for which another broker has to answer.
+    let unasked = match image.topics.by_name(OFFSETS_TOPIC) {
+        Some(offsets) if needs_offsets => offsets
+            .partitions
+            .iter()
+            .filter(|(_, registration)| registration.leader != context.node_id)
+            .map(|(partition, _)| partition)
+            .collect(),
+        _ => Default::default(),
+    };
+
     let since = context.clock.now().saturating_sub(window_ms);
-    let mut found = holdings((&context.partitions, logs), &image, topic, since).await;
+    let mut on_disk = holdings((&context.partitions, logs), &image, topic, since).await;
     if let Some(topic) = topic {
-        found.in_table = super::tables::with_records_of(context, topic).await;
+        on_disk.in_table = super::tables::warn_of_remaining_records(context, topic).await;
     }
+
     let now = context.clock.now();
     let offset = shown.max(image.provenance.offset);
-    let all = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..found };
-    answer.push(tag::UNDO, encode(&all).as_bytes());
+    let answer = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..on_disk };
+    response_tags.push(tag::UNDO, encode(&answer).as_bytes());
     Ok(())
 }
 
-/// Whether the logs, offsets and transactions of the topics that `image` has deleted are in their folders. The
-/// questions make idle coordinators load, and only then do they find these.
+/// Whether this broker has finished setting aside the logs, offsets and transactions of the topics
+/// that `image` has deleted.
+///
+/// Asking the coordinators also makes the idle ones load, and only then do they find what to set
+/// aside.
 async fn has_kept(context: &Context, image: &Image) -> bool {
     let offset = image.provenance.offset;
-    let led = |topic| {
-        let partitions =
-            image.topics.by_name(topic).into_iter().flat_map(|it| it.partitions.iter());
-        partitions.filter(|(_, it)| it.leader == context.node_id).map(|(number, _)| number)
+    let led_partitions = |topic| {
+        image
+            .topics
+            .by_name(topic)
+            .into_iter()
+            .flat_map(|topic| topic.partitions.iter())
+            .filter(|(_, registration)| registration.leader == context.node_id)
+            .map(|(partition, _)| partition)
     };
-    let of_groups =
-        led(OFFSETS_TOPIC).map(|at| context.groups.send(at, GroupRequest::HasApplied(offset)));
-    let of_transactions =
-        led(TRANSACTION_TOPIC).map(|at| context.transactions.send(at, TransactionRequest::Survey));
-    let of_groups = Vec::from_iter(of_groups);
-    let of_transactions = Vec::from_iter(of_transactions);
-    for answer in of_groups {
-        let Ok(answer) = answer else { return false };
-        let Ok(GroupReply::HasApplied(true)) = answer.await else { return false };
+
+    // Send all questions before waiting for any reply, so that the shards load side by side.
+    let group_replies: Vec<_> = led_partitions(OFFSETS_TOPIC)
+        .map(|partition| context.groups.send(partition, GroupRequest::HasApplied(offset)))
+        .collect();
+    let transaction_replies: Vec<_> = led_partitions(TRANSACTION_TOPIC)
+        .map(|partition| context.transactions.send(partition, TransactionRequest::Survey))
+        .collect();
+
+    for reply in group_replies {
+        let Ok(reply) = reply else { return false };
+        let Ok(GroupReply::HasApplied(true)) = reply.await else { return false };
     }
-    for answer in of_transactions {
-        let Ok(answer) = answer else { return false };
-        let Ok(TransactionReply::Survey(_)) = answer.await else { return false };
+    for reply in transaction_replies {
+        let Ok(reply) = reply else { return false };
+        let Ok(TransactionReply::Survey(_)) = reply.await else { return false };
     }
     context.partitions.has_kept(offset)
 }
 
-/// Removes the topics that would begin with kept records which the caller may not restore, and returns their results.
+/// Removes from `request` the topics that restore a deleted topic without the caller's permission,
+/// and returns their results.
 pub(super) async fn refuse_sources(
     call: &Call,
     request: &mut CreateTopicsRequest,
@@ -84,12 +110,14 @@ pub(super) async fn refuse_sources(
     for topic in std::mem::take(&mut request.topics) {
         let mut granted = Ok(());
         for setting in topic.configs.iter().filter(|setting| setting.name == UNDO_SOURCE) {
-            let former =
-                setting.value.as_ref().and_then(|it| Some(decode::<Source>(it).ok()?.topic));
-            granted = granted.and(call.check_cluster(&permissions::UNDO_TOPIC).await);
-            granted = granted
-                .and(call.check(&permissions::UNDO_TOPIC_READ, &former.unwrap_or_default()).await);
+            let deleted_topic =
+                setting.value.as_ref().and_then(|json| Some(decode::<Source>(json).ok()?.topic));
+            let may_restore = call.check_cluster(&permissions::UNDO_TOPIC).await;
+            let may_read =
+                call.check(&permissions::UNDO_TOPIC_READ, &deleted_topic.unwrap_or_default()).await;
+            granted = granted.and(may_restore).and(may_read);
         }
+
         match granted {
             Ok(()) => request.topics.push(topic),
             Err(code) => refused.push(CreatableTopicResult {
@@ -106,13 +134,14 @@ pub(super) async fn refuse_sources(
     refused
 }
 
-/// A request that may destroy offsets, with its sender.
-pub(super) fn signed(call: &Call, request: GroupRequest, restores: bool) -> GroupRequest {
+/// Wraps a request that may destroy offsets with its sender, so that the coordinator can keep the
+/// offsets for undo and say who has changed them.
+pub(super) fn with_sender(call: &Call, request: GroupRequest, restores: bool) -> GroupRequest {
     let is_admin = call.client_id.as_deref().is_some_and(|id| id.starts_with("adminclient-"));
     let who = call.session.principal().to_string();
     let mut sender = Sender { who, is_admin, restores, ..Sender::default() };
     if let GroupRequest::CommitOffsets { request, .. } = &request {
-        sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(|it| decode(it).ok());
+        sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(|json| decode(json).ok());
         sender.undoes = undoes(&request.unknown_tags);
     }
     GroupRequest::From(sender, Box::new(request))

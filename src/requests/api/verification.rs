@@ -74,13 +74,15 @@ impl Supports {
         }
     }
 
+    /// Whether the broker adds partitions to the transaction. Older clients send
+    /// AddPartitionsToTxn.
     pub(crate) const fn add_partition(self) -> bool {
         matches!(self, Self::AddPartition)
     }
 }
 
-/// Adds the partition to the new transaction, or verifies that it was added. `ended_by` is the epoch of the coordinator
-/// that has ended the producer's last transaction in this partition.
+/// Adds the partition to the new transaction, or verifies that it was added. `ended_by` is the
+/// epoch of the coordinator that has ended the producer's last transaction in this partition.
 pub(crate) async fn add_or_verify(
     context: &Context,
     transactional_id: &str,
@@ -92,13 +94,15 @@ pub(crate) async fn add_or_verify(
     let began = Instant::now();
     let (node, epoch) = coordinator(context, transactional_id);
     let code = if !supports.add_partition() && ended_by > epoch {
-        // This node does not know the present coordinator yet.
+        // A later coordinator has written a marker here, so this node's metadata names an outdated
+        // one.
         ErrorCode::CoordinatorNotAvailable
     } else {
         ask(context, node, transactional_id, beginning, partition, supports).await
     };
     let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     context.metrics.transactions.verified(took_us, code == ErrorCode::None);
+
     match code {
         ErrorCode::None => Ok(()),
         // Partition leaders know epochs but no transactional ids, so they report fencing as an invalid epoch.
@@ -114,12 +118,13 @@ pub(crate) async fn add_or_verify(
 fn coordinator(context: &Context, transactional_id: &str) -> (Option<NodeId>, LeaderEpoch) {
     let image = context.image();
     let shard = context.transactions.partition_for(transactional_id);
-    let known = shard.and_then(|shard| image.topics.partition(TRANSACTION_TOPIC, shard));
-    let epoch = known.map_or(NONE, |known| known.leader_epoch);
-    (known.and_then(PartitionRegistration::leader), epoch)
+    let registration = shard.and_then(|shard| image.topics.partition(TRANSACTION_TOPIC, shard));
+    let epoch = registration.map_or(NONE, |registration| registration.leader_epoch);
+    (registration.and_then(PartitionRegistration::leader), epoch)
 }
 
-/// Asks the coordinator, on this node or another.
+/// Asks `coordinator`, which may be this node, to add or verify the partition. Returns its answer
+/// for the partition; `ErrorCode::None` is success.
 async fn ask(
     context: &Context,
     coordinator: Option<NodeId>,
@@ -130,21 +135,24 @@ async fn ask(
 ) -> ErrorCode {
     // An old client has sent AddPartitionsToTxn before, so its batches must not add partitions.
     let verify_only = !supports.add_partition();
-    if let Some(leader) = coordinator.filter(|leader| *leader != context.node_id) {
-        let asked = PartitionOfTransaction {
+    if let Some(leader) = coordinator
+        && leader != context.node_id
+    {
+        let item = PartitionOfTransaction {
             transactional_id: transactional_id.to_owned(),
             producer: (beginning.producer_id, beginning.producer_epoch),
             verify_only,
             partition,
             topic_id,
         };
-        return match context.verifications.ask(leader, asked).await {
+        return match context.verifications.ask(leader, item).await {
             Ok(code) => code,
             // The coordinator may return in a moment, or another may take over.
             Err(ErrorCode::BrokerNotAvailable) => ErrorCode::CoordinatorNotAvailable,
             Err(code) => code,
         };
     }
+
     let request = TransactionRequest::AddPartitions {
         transactional_id: transactional_id.to_owned(),
         producer_id: beginning.producer_id,
@@ -176,8 +184,19 @@ pub struct PartitionOfTransaction {
 }
 
 impl PartitionOfTransaction {
-    fn is_of(&self, transaction: &AddPartitionsToTxnTransaction) -> bool {
-        self.transactional_id == transaction.transactional_id
+    /// Finds this partition's error code in the response to a batch of requests.
+    fn find_error_code(&self, response: &AddPartitionsToTxnResponse) -> Option<i16> {
+        let transaction = response
+            .results_by_transaction
+            .iter()
+            .find(|transaction| transaction.transactional_id == self.transactional_id)?;
+        let topic =
+            transaction.topic_results.iter().find(|topic| topic.name == self.partition.topic)?;
+        let partition = topic
+            .results_by_partition
+            .iter()
+            .find(|partition| partition.partition_index == self.partition.partition)?;
+        Some(partition.partition_error_code)
     }
 }
 
@@ -195,10 +214,14 @@ impl BatchItem for PartitionOfTransaction {
                 || are_namesakes)
     }
 
+    /// Groups `items` by transaction and topic, into one request.
     fn request(items: &[&Self]) -> AddPartitionsToTxnRequest {
         let mut transactions: Vec<AddPartitionsToTxnTransaction> = Vec::new();
         for item in items {
-            let at = transactions.iter().position(|one| item.is_of(one)).unwrap_or_else(|| {
+            let existing = transactions
+                .iter()
+                .position(|transaction| transaction.transactional_id == item.transactional_id);
+            let index = existing.unwrap_or_else(|| {
                 transactions.push(AddPartitionsToTxnTransaction {
                     transactional_id: item.transactional_id.clone(),
                     producer_id: item.producer.0,
@@ -208,11 +231,12 @@ impl BatchItem for PartitionOfTransaction {
                 });
                 transactions.len() - 1
             });
-            let topics = &mut transactions[at].topics;
+
+            let topics = &mut transactions[index].topics;
             let TopicPartition { topic, partition } = &item.partition;
-            match topics.iter_mut().find(|known| known.name == *topic) {
-                Some(known) if known.partitions.contains(partition) => {}
-                Some(known) => known.partitions.push(*partition),
+            match topics.iter_mut().find(|listed| listed.name == *topic) {
+                Some(listed) if listed.partitions.contains(partition) => {}
+                Some(listed) => listed.partitions.push(*partition),
                 None => topics.push(AddPartitionsToTxnTopic {
                     name: topic.clone(),
                     partitions: vec![*partition],
@@ -224,19 +248,8 @@ impl BatchItem for PartitionOfTransaction {
     }
 
     fn result(&self, response: &AddPartitionsToTxnResponse) -> ErrorCode {
-        let result = || {
-            let mut transactions = response.results_by_transaction.iter();
-            let transaction =
-                transactions.find(|one| one.transactional_id == self.transactional_id)?;
-            let mut topics = transaction.topic_results.iter();
-            let topic = topics.find(|topic| topic.name == self.partition.topic)?;
-            let mut partitions = topic.results_by_partition.iter();
-            let partition =
-                partitions.find(|one| one.partition_index == self.partition.partition)?;
-            Some(partition.partition_error_code)
-        };
         let code = match response.error_code {
-            0 => result(),
+            0 => self.find_error_code(response),
             code => Some(code),
         };
         match code.and_then(ErrorCode::from_code).unwrap_or(ErrorCode::UnknownServerError) {
@@ -247,8 +260,10 @@ impl BatchItem for PartitionOfTransaction {
     }
 }
 
-/// Like `add_or_verify`, for a Produce request. It waits a little for the end of the previous transaction, whose
-/// markers are usually written within a millisecond or two. So the first retries come sooner than configured.
+/// Like `add_or_verify`, for a Produce request, with the error that the client gets.
+///
+/// It retries for a short time while the previous transaction is still ending. Its markers are
+/// usually written within a millisecond or two, so the first retries come sooner than configured.
 pub(crate) async fn add_or_verify_with_retries(
     context: &Context,
     transactional_id: &str,
@@ -287,7 +302,7 @@ const NOT_ADDED: &str = "Partition was not added to the transaction";
 
 /// The error in the Produce response. Old clients retry after NOT_ENOUGH_REPLICAS without refreshing their metadata.
 fn client_error(code: ErrorCode, supports: Supports) -> ApiError {
-    let again = match code {
+    let should_retry = match code {
         ErrorCode::InvalidTxnState => return ApiError::new(code, NOT_ADDED),
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
@@ -297,7 +312,7 @@ fn client_error(code: ErrorCode, supports: Supports) -> ApiError {
         ErrorCode::ConcurrentTransactions => !supports.add_partition(),
         _ => false,
     };
-    if !again {
+    if !should_retry {
         return code.into();
     }
     let text = format!(

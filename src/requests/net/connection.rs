@@ -67,6 +67,7 @@ pub(crate) struct ConnectionSettings {
     pub(crate) idle_max: Duration,
 }
 
+/// A request that is started, and whose answer is not queued for sending yet.
 struct InFlight {
     answer: Measured,
     /// Whether the next request must not start until this request is answered.
@@ -75,6 +76,7 @@ struct InFlight {
     is_starting: bool,
     /// The response, if it was ready before those of earlier requests.
     early: Option<Box<Answer>>,
+    /// The size of the request's frame.
     bytes: usize,
     /// The part of `bytes` that counts towards the request memory limit.
     charged: usize,
@@ -82,6 +84,7 @@ struct InFlight {
     is_quorum_fetch: bool,
 }
 
+/// The state of one connection, which a single task serves.
 pub(crate) struct Connection {
     stream: Stream,
     context: Arc<ApiContext>,
@@ -91,6 +94,7 @@ pub(crate) struct Connection {
     input: Input,
     /// Answers that are not sent yet.
     output: Output,
+    /// Times the answers in `output`, for the metrics.
     unsent: Unsent,
     /// Requests without an answer, in the order of arrival.
     in_flight: VecDeque<InFlight>,
@@ -113,13 +117,17 @@ pub(crate) struct Connection {
     closing: Option<Closed>,
     /// The API of the latest request.
     slot: Option<ApiSlot>,
+    /// Until when the connection counts as one that does long work. See [`HEAVY_FOR`].
     heavy_until: Option<Instant>,
+    /// Its place in the thread's queue for long work.
     turn: Turn,
     /// The only principal that is served, on a connection that a link has opened.
     pub(super) only_user: Option<Arc<str>>,
 }
 
 impl Connection {
+    /// Creates the state of a new connection. Until its peer has logged in, it uses the separate
+    /// memory for logins.
     pub(crate) fn new(
         stream: Stream,
         context: Arc<ApiContext>,
@@ -133,6 +141,7 @@ impl Connection {
         let unsent = Unsent::new(context.metrics.clone());
         let now = Instant::now();
         let authenticated_memory = needs_login.then(|| limits.memory().clone());
+
         Self {
             stream,
             context,
@@ -157,7 +166,7 @@ impl Connection {
         }
     }
 
-    /// Serves requests until the connection ends.
+    /// Serves requests until the connection ends, then closes the socket. Returns why it has ended.
     pub(crate) async fn serve(mut self, mut shutdown: watch::Receiver<bool>) -> Closed {
         let mut timer = pin!(tokio::time::sleep(self.settings.idle_max));
         let mut stop = pin!(async move {
@@ -165,6 +174,7 @@ impl Connection {
             let _ = shutdown.wait_for(|stopping| *stopping).await;
         });
         let mut stopping = false;
+
         let closed = poll_fn(|cx| {
             if !stopping && stop.as_mut().poll(cx).is_ready() {
                 stopping = true;
@@ -175,10 +185,16 @@ impl Connection {
             self.poll_deadline(timer.as_mut(), cx)
         })
         .await;
-        if let (Closed::Asked, Some(offer)) = (&closed, self.session.offer.get()) {
-            offer.0.add(offer.1.clone(), self.stream);
+
+        // A mirror link may take the socket over, instead of its being closed.
+        if matches!(closed, Closed::Asked)
+            && let Some(offer) = self.session.offer.get()
+        {
+            let (offers, address) = &**offer;
+            offers.add(address.clone(), self.stream);
             return Closed::ByPeer;
         }
+
         let drain_max = match closed {
             Closed::Refused(_) | Closed::Frame(_) | Closed::Asked => closing::DRAIN_MAX,
             Closed::ShuttingDown => Duration::ZERO,
@@ -193,28 +209,47 @@ impl Connection {
         self.stream
     }
 
-    /// Reads, starts and answers requests as far as possible without waiting. Ready when the connection ends.
+    /// Calls [`Self::work`], and measures its time. Ready when the connection ends.
+    ///
+    /// After long work, a client's connection takes turns with others of its kind for a while, so
+    /// that the light connections of the thread are served in between. Connections between nodes
+    /// never wait.
     fn poll_work(&mut self, cx: &mut Context<'_>, stopping: bool) -> Poll<Closed> {
         let began = Instant::now();
         if self.heavy_until.is_some_and(|until| began < until) || self.turn.is_waiting() {
             ready!(self.turn.poll_take(cx));
         }
+
         let watch = Stopwatch::start(began);
         let worked = self.work(cx, stopping, began.into());
         let (took, is_long) = watch.stop();
-        self.session.usage.get().inspect(|usage| usage.worked(took));
+
+        if let Some(usage) = self.session.usage.get() {
+            usage.add_busy_time(took);
+        }
         if let Some(slot) = self.slot
             && is_long
         {
             self.context.metrics.held.add(slot.name(), self.context.clock.monotonic(), took);
-            let is_node =
-                self.session.is_controllers() || self.session.by_follower.load(Ordering::Relaxed);
+            let is_node = self.session.is_on_controller_listener()
+                || self.session.by_follower.load(Ordering::Relaxed);
             self.heavy_until = (!is_node).then(|| began + HEAVY_FOR);
         }
-        worked.map_or_else(Poll::Ready, |()| Poll::Pending)
+
+        match worked {
+            Ok(()) => Poll::Pending,
+            Err(closed) => Poll::Ready(closed),
+        }
     }
 
-    /// One reading of the clock, `moment`, serves for everything up to the next wait.
+    /// Reads, starts and answers requests until nothing can be done without waiting, or the time
+    /// slice is over.
+    ///
+    /// `moment` is the last reading of the clock. It serves for many steps, and is reset where time
+    /// may have passed.
+    ///
+    /// # Errors
+    /// The connection has ended.
     fn work(
         &mut self,
         cx: &mut Context<'_>,
@@ -225,14 +260,20 @@ impl Connection {
             self.ready_since = Instant::now();
             self.session.mute.lift(self.ready_since);
         }
-        let mut until = None;
+
+        // The end of the time slice. It is set when the first request starts, or much data has been
+        // moved.
+        let mut slice_end = None;
         loop {
             if stopping || self.closing.is_some() {
+                // The requests of a follower's stream must not go on waiting for records.
                 self.session.stream.break_off();
             }
+
+            // Queue the answers that are ready, and start the requests that have arrived.
             let mut progress = self.poll_answers(&mut moment, cx);
             if !stopping && self.closing.is_none() {
-                progress |= match self.take_frames(&mut until, &mut moment, cx) {
+                progress |= match self.take_frames(&mut slice_end, &mut moment, cx) {
                     Ok(has_begun) => has_begun,
                     Err(closed) => self.close_when_answered(closed),
                 };
@@ -240,7 +281,9 @@ impl Connection {
             if self.share.is_held() {
                 self.share.keep(self.charged_bytes + self.input_bytes());
             }
-            let is_over = until.is_some_and(|until| moment.now() >= until);
+
+            // Send only when no more answers can be collected, so that they leave in one write.
+            let is_over = slice_end.is_some_and(|slice_end| moment.now() >= slice_end);
             if progress && !is_over {
                 continue;
             }
@@ -250,6 +293,8 @@ impl Connection {
                 cx.waker().wake_by_ref();
                 return Ok(());
             }
+
+            // Read more, unless the connection is ending.
             if stopping || self.closing.is_some() {
                 if self.in_flight.is_empty() && self.output.is_empty() {
                     return Err(self.closing.take().unwrap_or(Closed::ShuttingDown));
@@ -261,31 +306,36 @@ impl Connection {
                     read => read?,
                 };
             } else if self.input.is_empty()
-                && self.in_flight.front().is_some_and(|it| it.is_quorum_fetch)
+                && self.in_flight.front().is_some_and(|request| request.is_quorum_fetch)
             {
+                // Read while this fetch waits, to notice at once if the peer goes away.
                 progress |= self.poll_read(&mut moment, cx)?;
             }
             if !progress {
                 return Ok(());
             }
-            // A fast peer never lets a large request or response wait for the socket.
+
+            // With a fast peer, a large request or response never waits for the socket, so check
+            // the time slice.
             if unsent + self.input.len() >= CLOCKLESS_BYTES_MAX {
-                until.get_or_insert(moment.now() + TIME_SLICE_MAX);
+                slice_end.get_or_insert(moment.now() + TIME_SLICE_MAX);
                 moment = Moment::default();
             }
         }
     }
 
-    /// Sends queued answers. True if the socket has taken any bytes.
+    /// Sends queued answers. Returns whether the socket has taken any bytes.
     fn poll_send(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> Result<bool, Closed> {
         if self.output.is_empty() {
             return Ok(false);
         }
+
         let unsent = self.output.queued_bytes();
         before_copying(unsent);
         if let Poll::Ready(Err(error)) = self.output.poll_flush(&mut self.stream, cx) {
             return Err(Closed::Io(error));
         }
+
         self.unsent.sent(self.output.queued_bytes(), moment);
         let has_sent = self.output.queued_bytes() < unsent;
         // Sending counts as activity, so a client that reads slowly is not closed as idle.
@@ -295,12 +345,14 @@ impl Connection {
         Ok(has_sent)
     }
 
-    /// The memory for the frame that is being received.
+    /// The memory to charge for the frame that is being received. A slow connection is charged for
+    /// the whole frame at once.
     fn input_bytes(&self) -> usize {
         if self.share.is_slow { self.input.promised() } else { self.input.len() }
     }
 
-    /// Reads nothing more, and closes when the requests in flight are answered. Always true, because that is progress.
+    /// Reads nothing more, and closes when the requests in flight are answered. Always returns
+    /// `true`, because that is progress.
     fn close_when_answered(&mut self, closed: Closed) -> bool {
         if matches!(closed, Closed::ByPeer) {
             // The connection's waiting requests must acquire no more records for share groups: nobody would get them.
@@ -313,7 +365,8 @@ impl Connection {
         true
     }
 
-    /// Queues the answers that are ready, in order. True if there were any.
+    /// Queues the answers that are ready, in the order of their requests. Returns whether there was
+    /// any progress.
     fn poll_answers(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
         let mut progress = self.poll_starting(moment, cx);
         while let Some(front) = self.in_flight.front_mut() {
@@ -321,6 +374,7 @@ impl Connection {
             if self.output.queued_bytes() >= OUTPUT_BYTES_MAX && self.session.stream.is_on() {
                 break;
             }
+
             if !progress {
                 // Answers that are ready together were probably completed by the same write.
                 *moment = Moment::default();
@@ -331,13 +385,14 @@ impl Connection {
                 None => front.answer.poll(cx, &self.context.metrics, moment),
             };
             let Poll::Ready(answer) = polled else { break };
+
             let slot = front.answer.slot();
             // Responses leave in request order, so only the oldest request is removed from the queue.
             if let Some(answered) = self.in_flight.pop_front() {
                 self.in_flight_bytes -= answered.bytes;
                 self.charged_bytes -= answered.charged;
             }
-            if let Err(closed) = self.give(answer, slot, moment) {
+            if let Err(closed) = self.queue_answer(answer, slot, moment) {
                 // Drops the later requests: with one response missing, the client could not match theirs.
                 self.in_flight.clear();
                 self.in_flight_bytes = 0;
@@ -346,6 +401,7 @@ impl Connection {
             }
             progress = true;
         }
+
         if progress {
             self.ready_since = moment.now();
             if self.closing.is_some() {
@@ -355,12 +411,13 @@ impl Connection {
         progress
     }
 
-    /// Polls the newest Produce request so that it hands its batches to partitions, even behind other requests. True
-    /// once all are handed over.
+    /// Polls the newest request if it has not handed all its batches to partitions yet, even while
+    /// earlier requests wait. Returns `true` when it has just finished handing them over.
     fn poll_starting(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
         let Some(last) = self.in_flight.back_mut().filter(|last| last.is_starting) else {
             return false;
         };
+
         *moment = Moment::default();
         if let Poll::Ready(answer) = last.answer.poll(cx, &self.context.metrics, moment) {
             // No later batch may be written if this request has ended without writing its own.
@@ -371,7 +428,14 @@ impl Connection {
         !last.is_starting
     }
 
-    fn give(&mut self, answer: Answer, slot: ApiSlot, moment: &mut Moment) -> Result<(), Closed> {
+    /// Queues the frame of `answer` for sending, if it has one. Fails if the connection must end
+    /// after this answer.
+    fn queue_answer(
+        &mut self,
+        answer: Answer,
+        slot: ApiSlot,
+        moment: &mut Moment,
+    ) -> Result<(), Closed> {
         let is_last =
             matches!(answer, Answer::Last(_) | Answer::Close) || self.session.offer.get().is_some();
         if let Answer::Frame(outgoing) | Answer::Last(outgoing) = answer {
@@ -379,11 +443,14 @@ impl Connection {
             self.output.push(outgoing);
             let bytes = self.output.queued_bytes() - before;
             self.unsent.push(slot, bytes, moment.now());
-            self.session.usage.get().inspect(|usage| usage.answered(bytes));
+            if let Some(usage) = self.session.usage.get() {
+                usage.count_response(bytes);
+            }
         }
         if is_last { Err(Closed::Asked) } else { Ok(()) }
     }
 
+    /// Whether the limits, the quotas and the requests in flight allow another request to start.
     fn may_take(&self) -> bool {
         self.in_flight.len() < IN_FLIGHT_MAX
             && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
@@ -403,52 +470,62 @@ impl Connection {
         self.may_take() && !self.next_must_wait()
     }
 
-    /// Starts the requests that are completely received, until the time slice is over.
+    /// Starts the requests that are completely received, until the time slice is over. Sets
+    /// `slice_end` if the slice has not begun yet. Returns whether any request was started.
     fn take_frames(
         &mut self,
-        until: &mut Option<Instant>,
+        slice_end: &mut Option<Instant>,
         moment: &mut Moment,
         cx: &mut Context<'_>,
     ) -> Result<bool, Closed> {
-        let mut begun = 0;
+        let mut started = 0;
         while self.may_take() && !self.next_must_wait() {
-            let before_login = self.session.authentication.frame_bytes_max();
-            if before_login.is_none()
-                && !self.share.is_held()
-                && let Some(memory) = self.authenticated_memory.take()
-            {
-                self.share = Share::new(memory);
+            // Frames have a limit of their own only until the peer has logged in.
+            let login_bytes_max = self.session.authentication.frame_bytes_max();
+            if login_bytes_max.is_none() {
+                self.after_login()?;
             }
-            if self
-                .only_user
-                .as_deref()
-                .is_some_and(|it| before_login.is_none() && it != self.session.principal().as_str())
-            {
-                return Err(Closed::Io(std::io::ErrorKind::PermissionDenied.into()));
-            }
-            let bytes_max = before_login.unwrap_or(usize::MAX).min(self.settings.request_bytes_max);
+            let bytes_max =
+                login_bytes_max.unwrap_or(usize::MAX).min(self.settings.request_bytes_max);
             let Some(frame) = self.input.take(bytes_max).map_err(Closed::Frame)? else {
                 break;
             };
+
             let began = self.frame_began.take();
-            let until = *until.get_or_insert_with(|| moment.now() + TIME_SLICE_MAX);
+            let slice_end = *slice_end.get_or_insert_with(|| moment.now() + TIME_SLICE_MAX);
             let is_large = frame.len() >= CLOCKLESS_BYTES_MAX;
             if is_large {
                 self.share.is_slow = began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
             }
             self.start(frame, moment, cx)?;
-            begun += 1;
-            if is_large || begun % CLOCKLESS_REQUESTS_MAX == 0 {
+            started += 1;
+
+            if is_large || started % CLOCKLESS_REQUESTS_MAX == 0 {
                 *moment = Moment::default();
             }
-            if moment.now() >= until {
+            if moment.now() >= slice_end {
                 break;
             }
         }
-        Ok(begun > 0)
+        Ok(started > 0)
     }
 
-    /// Starts a request. `moment` is updated if the request runs here for a while.
+    /// Called before each request of an authenticated peer. Switches from the memory for logins to
+    /// the memory for requests, and fails if the connection is reserved for another user.
+    fn after_login(&mut self) -> Result<(), Closed> {
+        if !self.share.is_held()
+            && let Some(memory) = self.authenticated_memory.take()
+        {
+            self.share = Share::new(memory);
+        }
+        if self.only_user.as_deref().is_some_and(|user| user != self.session.principal().as_str()) {
+            return Err(Closed::Io(std::io::ErrorKind::PermissionDenied.into()));
+        }
+        Ok(())
+    }
+
+    /// Starts the request in `frame`, and queues its answer if that is ready at once. Otherwise the
+    /// request joins those in flight. `moment` is updated if the request runs here for a while.
     fn start(
         &mut self,
         mut frame: bytes::Bytes,
@@ -457,15 +534,19 @@ impl Connection {
     ) -> Result<(), Closed> {
         let key: [u8; 2] = frame.first_chunk().copied().unwrap_or_default();
         let bytes = frame.len();
-        let mut own_share = None;
+
+        // Some requests free their frame long before they are answered. Their memory is then
+        // charged to the frame itself.
+        let mut frame_share = None;
         if self.share.is_held()
             && (api::is_large_produce(&frame) || api::is_long_poll(&self.session, &frame))
         {
-            self.input.part();
-            let share;
-            (frame, share) = self.share.hand_over(frame);
-            own_share = Some(share);
+            self.input.detach_remainder();
+            let (charged_frame, share) = self.share.hand_over(frame);
+            frame = charged_frame;
+            frame_share = Some(share);
         }
+
         if let Some(successor) = self.session.successor.get().cloned() {
             self.session = successor;
         }
@@ -475,24 +556,28 @@ impl Connection {
             .map_err(Closed::Refused)?;
         answer.set_ready_since(self.ready_since);
         self.slot = Some(answer.slot());
-        self.session.usage.get().inspect(|usage| usage.asked(bytes));
+        if let Some(usage) = self.session.usage.get() {
+            usage.count_request(bytes);
+        }
+
         if self.in_flight.is_empty() {
             let slot = answer.slot();
             *moment = Moment::default();
             if let Poll::Ready(answer) = answer.poll(cx, &self.context.metrics, moment) {
                 self.ready_since = moment.now();
-                return self.give(answer, slot, moment);
+                return self.queue_answer(answer, slot, moment);
             }
         }
-        // Asked only now: the request may have begun or ended a stream.
+
+        // Checked only now, because the request may have begun or ended a stream.
         let barrier = !api::is_pipelined(&self.session, &key);
         let is_starting = self.session.is_long.load(Ordering::Relaxed);
         let mut charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
-        if let Some(share) = own_share {
+        if let Some(share) = frame_share {
             share.lock().keep(std::mem::take(&mut charged));
         }
-        let is_quorum_fetch =
-            self.session.is_controllers() && i16::from_be_bytes(key) == ApiKey::Fetch.code();
+        let is_quorum_fetch = self.session.is_on_controller_listener()
+            && i16::from_be_bytes(key) == ApiKey::Fetch.code();
         self.in_flight.push_back(InFlight {
             answer,
             barrier,
@@ -507,15 +592,17 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads once from the socket. True if any bytes arrived.
+    /// Reads once from the socket, if the memory for requests allows it. Returns whether any bytes
+    /// arrived.
     fn poll_read(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> Result<bool, Closed> {
         if self.input.is_empty() {
             // Frees the buffer before waiting for the next frame.
-            self.input.rest();
+            self.input.free_if_empty();
             if self.stream.poll_read_ready(cx).map_err(Closed::Io)?.is_pending() {
                 return Ok(false);
             }
         }
+
         let room = self.input.room_wanted();
         self.share.is_slow |=
             self.frame_began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
@@ -523,15 +610,18 @@ impl Connection {
         if !self.share.may_hold(self.charged_bytes + wanted, cx) {
             // The client is waiting for the node, so it does not count as idle, nor as slow unless it holds memory.
             self.last_active = Instant::now();
-            self.frame_began = self.frame_began.filter(|_| self.share.is_held());
+            if !self.share.is_held() {
+                self.frame_began = None;
+            }
             return Ok(false);
         }
+
         before_copying(room);
         let read =
             self.input.poll_read(&mut self.stream, &mut self.share, cx).map_err(Closed::Io)?;
         match read {
             Poll::Pending => {
-                self.input.rest();
+                self.input.free_if_empty();
                 Ok(false)
             }
             Poll::Ready(0) => Err(Closed::ByPeer),
@@ -545,17 +635,18 @@ impl Connection {
         }
     }
 
-    /// The deadline of a client that does not send the rest of a request, or does not read its last answers or a long
-    /// one. None for all others.
+    /// The deadline for a client that does not send the rest of a request, or does not read its
+    /// last answers or the response to a long request. `None` for all other clients.
     fn stalls_at(&self) -> Option<Instant> {
-        let holds_long = || Arc::strong_count(&self.session.long_response) > 1;
-        if self.closing.is_some() || (self.output.queued_bytes() > UNREAD_BYTES_MAX && holds_long())
-        {
+        let holds_long_response = self.output.queued_bytes() > UNREAD_BYTES_MAX
+            && Arc::strong_count(&self.session.long_response) > 1;
+        if self.closing.is_some() || holds_long_response {
             return (!self.output.is_empty()).then(|| self.last_active + STALL_MAX);
         }
         if !self.in_flight.is_empty() || self.input.is_empty() || self.session.mute.is_on() {
             return None;
         }
+
         let is_large = self.share.is_held();
         let unfinished = Unfinished {
             began: self.frame_began,
@@ -568,43 +659,53 @@ impl Connection {
         unfinished.stalls_at()
     }
 
-    /// Ends a connection that was idle or slow for too long. The timer is moved only when it fires, so that a busy
-    /// connection has no cost for it.
+    /// Ends a connection that was idle or slow for too long, and wakes it when its mute ends.
+    ///
+    /// The timer is moved to a later time only when it fires, so that it costs a busy connection
+    /// nothing.
     fn poll_deadline(&mut self, mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>) -> Poll<Closed> {
         let stalls_at = self.stalls_at();
-        let heard_at = self.session.mute.until();
-        let soon = stalls_at.into_iter().chain(heard_at).min();
-        if let Some(at) = soon.filter(|at| *at < timer.deadline()) {
-            timer.as_mut().reset(at);
+        let mute_end = self.session.mute.until();
+        let earliest = stalls_at.into_iter().chain(mute_end).min();
+        if let Some(earliest) = earliest
+            && earliest < timer.deadline()
+        {
+            timer.as_mut().reset(earliest);
         }
+
         while timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
-            if heard_at.is_some_and(|at| now >= at) {
+            if mute_end.is_some_and(|mute_end| now >= mute_end) {
                 // Wakes this task, so that the next poll reads the requests that have arrived meanwhile.
                 cx.waker().wake_by_ref();
                 timer.as_mut().reset(now + self.settings.idle_max);
                 return Poll::Pending;
             }
-            if stalls_at.is_some_and(|at| now >= at) {
+            if stalls_at.is_some_and(|stalls_at| now >= stalls_at) {
                 let why = if self.output.is_empty() { Closed::SlowFrame } else { Closed::Idle };
                 return Poll::Ready(self.closing.take().unwrap_or(why));
             }
+
             // A client that waits for the node is not idle. A client that does not read its answers is, whatever it
             // sends.
-            let awaits_us = !self.in_flight.is_empty() && self.output.is_empty();
-            if awaits_us || heard_at.is_some() {
+            let waits_for_node = !self.in_flight.is_empty() && self.output.is_empty();
+            if waits_for_node || mute_end.is_some() {
                 self.last_active = now;
             }
-            let slow = self.frame_began.filter(|_| self.may_read());
-            if slow.is_some_and(|began| now >= began + self.settings.idle_max) {
+
+            // A frame counts as slow only while the node is ready to read it.
+            let frame_began = if self.may_read() { self.frame_began } else { None };
+            if frame_began.is_some_and(|began| now >= began + self.settings.idle_max) {
                 return Poll::Ready(Closed::SlowFrame);
             }
             if now >= self.last_active + self.settings.idle_max {
                 return Poll::Ready(Closed::Idle);
             }
-            let next = slow.map_or(self.last_active, |began| began.min(self.last_active));
-            let next = next + self.settings.idle_max;
-            timer.as_mut().reset(soon.map_or(next, |at| next.min(at)));
+
+            let idle_since =
+                frame_began.map_or(self.last_active, |began| began.min(self.last_active));
+            let idle_end = idle_since + self.settings.idle_max;
+            timer.as_mut().reset(earliest.map_or(idle_end, |earliest| idle_end.min(earliest)));
         }
         Poll::Pending
     }

@@ -36,11 +36,12 @@ pub(crate) fn take(input: &mut BytesMut, max_bytes: usize) -> Result<Option<Byte
             FrameError::TooLarge(announced)
         });
     }
+
     if input.len() - 4 < size {
         return Ok(None);
     }
     input.advance(4);
-    // Splitting would allocate.
+    // Take the whole buffer if it has only this frame: splitting would allocate.
     let frame = if size == input.len() { std::mem::take(input) } else { input.split_to(size) };
     Ok(Some(frame.freeze()))
 }

@@ -29,21 +29,22 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 /// The security settings of a listener, which can change at run time.
 pub type CurrentSecurity = Arc<ArcSwap<ListenerSecurity>>;
 
-/// The reason why there is no connection.
-pub(super) enum Ungreeted {
+/// The reason why a handshake has not led to a connection.
+pub(super) enum HandshakeError {
     /// The peer has left, or has never sent a byte, as health checks do. Nobody was refused.
     Gone,
-    /// A sentence for the log.
+    /// The peer was refused, for the reason in this sentence for the log.
     Refused(String),
 }
 
-impl From<String> for Ungreeted {
+impl From<String> for HandshakeError {
     fn from(why: String) -> Self {
         Self::Refused(why)
     }
 }
 
-/// Waits for the peer's next bytes, and leaves them unread. Those that have not arrived are zeros. None if it has left.
+/// Waits for the peer's next bytes, and leaves them unread. Bytes that have not arrived are zeros.
+/// Returns `None` if the peer has left.
 pub(super) async fn first_bytes(stream: &Stream) -> Option<[u8; 4]> {
     let mut first = [0; 4];
     if let Some(socket) = stream.as_tcp() {
@@ -52,27 +53,29 @@ pub(super) async fn first_bytes(stream: &Stream) -> Option<[u8; 4]> {
     Some(first)
 }
 
-/// Performs the listener's handshake. Returns the secured stream and what is known about the peer.
+/// Performs the listener's TLS handshake, if it has one. Returns the stream, and the peer's
+/// identity, or on a listener with SASL the state before its login.
 pub(super) async fn greet(
-    stream: Stream,
+    mut stream: Stream,
     spec: &ListenerSpec,
-) -> Result<(Stream, Authentication), Ungreeted> {
+) -> Result<(Stream, Authentication), HandshakeError> {
     let security = spec.security.load_full();
-    let mut stream = stream;
     let mut principal = Principal::anonymous();
     let metrics = &spec.context.metrics.authentication;
+
     if let Some(tls) = &security.tls {
         let deadline = Instant::now() + HANDSHAKE_MAX.min(spec.idle_max);
+        // The first bytes tell later whether a failed handshake was the header of a load balancer.
         let first = timeout_at(deadline, first_bytes(&stream))
             .await
             .ok()
             .flatten()
-            .ok_or(Ungreeted::Gone)?;
-        stream = protect(stream, tls, deadline).await.map_err(|error| {
+            .ok_or(HandshakeError::Gone)?;
+        stream = accept_tls_until(stream, tls, deadline).await.map_err(|error| {
             let cause = tls::cause(&error);
             if cause == tls::Cause::Closed {
                 metrics.abandoned_handshake(&spec.name, cause.label());
-                return Ungreeted::Gone;
+                return HandshakeError::Gone;
             }
             metrics.failed_handshake(&spec.name, cause.label());
             if proxy_header::begins(first) {
@@ -81,13 +84,16 @@ pub(super) async fn greet(
                 tls::explain(&error).into()
             }
         })?;
+
         metrics.handshake(&spec.name);
         let chain = stream.peer_certificates();
         principal = Principal::of(&tls.principal(chain)?).in_groups(tls.groups(chain)?);
     }
+
     if security.logins.is_some() {
         return Ok((stream, Authentication::by_login(spec.security.clone())));
     }
+
     let member = security.member(principal, false).await.map_err(|failure| failure.logged)?;
     if security.tls.is_some() {
         metrics.succeeded(&spec.name);
@@ -98,7 +104,11 @@ pub(super) async fn greet(
 }
 
 /// Makes the TLS handshake before `deadline`.
-async fn protect(stream: Stream, tls: &tls::Server, deadline: Instant) -> io::Result<Stream> {
+async fn accept_tls_until(
+    stream: Stream,
+    tls: &tls::Server,
+    deadline: Instant,
+) -> io::Result<Stream> {
     match timeout_at(deadline, in_turn(stream.accept_tls(tls.config()))).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err((error, stream))) => {
@@ -110,7 +120,7 @@ async fn protect(stream: Stream, tls: &tls::Server, deadline: Instant) -> io::Re
     }
 }
 
-/// Polls a TLS handshake as long work.
+/// Polls `work` only in this thread's turns for long work.
 async fn in_turn<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let mut turn = Turn::default();

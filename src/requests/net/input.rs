@@ -46,7 +46,7 @@ pub(super) struct Input {
     small: BytesMut,
     /// A large frame in its own buffer. `small` is empty then.
     large: Option<Large>,
-    /// The size of the largest frame so far, in bytes.
+    /// The size of the largest frame so far, in bytes. Announcements up to this size are believed.
     earned: usize,
 }
 
@@ -81,7 +81,7 @@ impl Input {
     }
 
     /// Moves the remaining bytes to a new buffer, so that the frames taken from the old one can be freed.
-    pub(super) fn part(&mut self) {
+    pub(super) fn detach_remainder(&mut self) {
         self.small = BytesMut::from(&self.small[..]);
     }
 
@@ -95,13 +95,18 @@ impl Input {
 
     /// The size that the frame at the front will have, as far as its announcement is believed.
     pub(super) fn promised(&self) -> usize {
-        let end = self.large.as_ref().map(|large| large.end).or_else(|| frame::end(&self.small));
-        let believed = BELIEVED_BYTES.max(self.earned).max(2 * self.len());
-        end.filter(|_| self.len() >= BELIEVED_FROM).unwrap_or(0).min(believed).max(self.len())
+        let received = self.len();
+        if received < BELIEVED_FROM {
+            return received;
+        }
+        let announced =
+            self.large.as_ref().map(|large| large.end).or_else(|| frame::end(&self.small));
+        let believed_max = BELIEVED_BYTES.max(self.earned).max(2 * received);
+        announced.unwrap_or(0).min(believed_max).max(received)
     }
 
     /// Frees the buffer if it is empty.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn free_if_empty(&mut self) {
         if self.is_empty() {
             self.small = BytesMut::new();
         }
@@ -122,6 +127,7 @@ impl Input {
             *filled += read;
             return Poll::Ready(Ok(read));
         }
+
         if self.small.is_empty() {
             return FIRST_READ.with_borrow_mut(|buffer| {
                 let mut room = ReadBuf::new(buffer);
@@ -130,6 +136,7 @@ impl Input {
                 Poll::Ready(Ok(self.small.len()))
             });
         }
+
         let room = self.room_wanted();
         self.small.reserve(room);
         pin!(stream.read_buf(&mut self.small)).poll(cx)
@@ -137,7 +144,8 @@ impl Input {
 
     /// Gives the frame at the front its own buffer, if it is large and the connection has sent one as large before.
     fn move_to_large(&mut self, share: &mut Share) {
-        let (filled, Some(end)) = (self.small.len(), frame::end(&self.small)) else { return };
+        let Some(end) = frame::end(&self.small) else { return };
+        let filled = self.small.len();
         if filled < end && end >= LARGE_FROM && end - LENGTH_BYTES <= self.earned {
             let mut buffer = share.buffer(end);
             buffer[..filled].copy_from_slice(&self.small);
@@ -157,7 +165,7 @@ mod tests {
 
     /// A stream that is read in random pieces.
     struct Trickle<'a> {
-        rest: &'a [u8],
+        free_if_empty: &'a [u8],
         dice: Random,
     }
 
@@ -167,9 +175,10 @@ mod tests {
             _: &mut Context<'_>,
             room: &mut ReadBuf<'_>,
         ) -> Poll<io::Result<()>> {
-            let most = room.remaining().min(self.rest.len());
-            let (piece, rest) = self.rest.split_at(most.min(1 + self.dice.below(90_000)));
-            self.rest = rest;
+            let most = room.remaining().min(self.free_if_empty.len());
+            let (piece, free_if_empty) =
+                self.free_if_empty.split_at(most.min(1 + self.dice.below(90_000)));
+            self.free_if_empty = free_if_empty;
             room.put_slice(piece);
             Poll::Ready(Ok(()))
         }
@@ -177,7 +186,7 @@ mod tests {
 
     /// The frames of a stream, and the number of them with a buffer of their own.
     fn received(stream: &[u8], seed: u64) -> (Vec<Bytes>, usize) {
-        let mut stream = Trickle { rest: stream, dice: Random::new(seed) };
+        let mut stream = Trickle { free_if_empty: stream, dice: Random::new(seed) };
         let mut cx = Context::from_waker(Waker::noop());
         let mut share = Share::new(RequestMemory::new(None));
         let mut input = Input::default();

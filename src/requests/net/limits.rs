@@ -1,9 +1,10 @@
 //! Limits the number of connections: in all, for each listener, and for each address. Only counts, and closes nothing.
 //!
-//! A listener calls `wait`, so that connections beyond the limit stay in the socket's queue. Each accepted one gets a
-//! `place` at once. Its address may be known only later, from a load balancer's header; then `admit` may refuse it. So
-//! the limits for the node and for a listener delay clients, and the limit for an address refuses them, as in Kafka. A
-//! listener that only nodes use does not wait for clients to disconnect.
+//! A listener calls `wait` before it accepts, so that connections beyond the limit stay in the
+//! socket's queue. Each accepted connection gets a `place` at once. Its address may be known only
+//! later, from a load balancer's header; then `admit` may refuse it. So the limits for the node and
+//! for a listener delay clients, and the limit for an address refuses them, as in Kafka. A listener
+//! that only nodes use does not wait for clients to disconnect.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -43,7 +44,7 @@ pub struct Bounds {
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenerBounds {
-    /// The number of connections.
+    /// The most connections at once.
     pub max: usize,
     /// New connections per second.
     pub creation_rate: usize,
@@ -75,8 +76,9 @@ pub struct ConnectionLimits {
 struct Counts {
     /// The connection count of each address. Addresses without connections are removed, to bound the map.
     per_ip: HashMap<IpAddr, usize>,
-    /// The places that are taken on each listener, and the admitted connections among them.
+    /// The accepted connections of each listener, including those whose address is not known yet.
     places: HashMap<Arc<str>, usize>,
+    /// The admitted connections of each listener.
     per_listener: HashMap<Arc<str>, usize>,
     totals: HashMap<Arc<str>, ListenerTotals>,
     /// The token buckets that limit the connection creation rate, of the node and of each listener.
@@ -107,16 +109,18 @@ pub struct Counted {
 struct Arrivals(Option<(Instant, f64)>);
 
 impl Arrivals {
-    /// The time until the next connection is allowed.
+    /// Refills the bucket, and returns the time until the next connection is allowed; `None` if it
+    /// is allowed now.
     fn wait(&mut self, rate: usize, now: Instant) -> Option<Duration> {
         if rate == usize::MAX {
             return None;
         }
         let rate = rate.max(1) as f64;
-        let (then, left) = self.0.unwrap_or((now, rate));
-        let left = (left + now.saturating_duration_since(then).as_secs_f64() * rate).min(rate);
-        self.0 = Some((now, left));
-        (left < 1.0).then(|| Duration::from_secs_f64((1.0 - left) / rate))
+        let (updated_at, tokens) = self.0.unwrap_or((now, rate));
+        let tokens =
+            (tokens + now.saturating_duration_since(updated_at).as_secs_f64() * rate).min(rate);
+        self.0 = Some((now, tokens));
+        (tokens < 1.0).then(|| Duration::from_secs_f64((1.0 - tokens) / rate))
     }
 
     fn add(&mut self, tokens: f64) {
@@ -158,25 +162,32 @@ impl ConnectionLimits {
     /// second.
     pub fn wait(&self, listener: &str, now: Instant) -> Option<Duration> {
         let bounds = self.bounds.load();
-        let own = bounds.listeners.get(listener).copied().unwrap_or(ListenerBounds::NONE);
+        let listener_bounds =
+            bounds.listeners.get(listener).copied().unwrap_or(ListenerBounds::NONE);
         let mut counts = self.counts.lock();
-        let here = counts.places.get(listener).copied().unwrap_or(0);
-        let all = if own.is_for_nodes { here } else { self.count() };
-        if all >= bounds.max || here >= own.max {
+        let on_listener = counts.places.get(listener).copied().unwrap_or(0);
+        let on_node = if listener_bounds.is_for_nodes { on_listener } else { self.count() };
+        if on_node >= bounds.max || on_listener >= listener_bounds.max {
             return Some(PAUSE);
         }
-        let rate = if own.is_for_nodes { usize::MAX } else { bounds.creation_rate };
+
+        let rate = if listener_bounds.is_for_nodes { usize::MAX } else { bounds.creation_rate };
         let wait = counts.arrivals.wait(rate, now);
         let arrivals = counts.arrivals_per_listener.entry(listener.into()).or_default();
-        wait.max(arrivals.wait(own.creation_rate, now))
+        wait.max(arrivals.wait(listener_bounds.creation_rate, now))
     }
 
     /// The connections and their limit: of the node, and of each listener by its name.
     pub fn use_of_limits(&self) -> Vec<(Option<String>, usize, usize)> {
         let bounds = self.bounds.load();
-        let listeners = bounds.listeners.iter();
-        let own = listeners.map(|(name, own)| (Some(name.clone()), self.count_of(name), own.max));
-        own.chain([(None, self.count(), bounds.max)]).collect()
+        bounds
+            .listeners
+            .iter()
+            .map(|(name, listener_bounds)| {
+                (Some(name.clone()), self.count_of(name), listener_bounds.max)
+            })
+            .chain([(None, self.count(), bounds.max)])
+            .collect()
     }
 
     /// The current number of connections.
@@ -212,9 +223,13 @@ impl ConnectionLimits {
         Counted { limits: self.clone(), listener: listener.clone(), ip: None }
     }
 
+    /// Adds `tokens`, which may be negative, to the buckets that limit the rate of new connections.
     fn add_tokens(&self, listener: &Arc<str>, tokens: f64) {
         let bounds = self.bounds.load();
-        let is_node = bounds.listeners.get(&**listener).is_some_and(|own| own.is_for_nodes);
+        let is_node = bounds
+            .listeners
+            .get(&**listener)
+            .is_some_and(|listener_bounds| listener_bounds.is_for_nodes);
         let mut counts = self.counts.lock();
         if !is_node {
             // Connections between nodes do not count in the node-wide rate: they are not throttled by it, so after a
@@ -226,22 +241,28 @@ impl ConnectionLimits {
 }
 
 impl Counted {
-    /// Counts the connection for its address too; none if that has too many.
+    /// Counts the connection for its address too. Returns `None`, and gives up its place, if the
+    /// address has too many.
     pub(crate) fn admit(mut self, ip: IpAddr) -> Option<Self> {
         // A socket for IPv6 shows clients of IPv4 with a mapped address.
         let ip = ip.to_canonical();
         let bounds = self.limits.bounds.load();
         let max = bounds.per_ip_overrides.get(&ip).copied().unwrap_or(bounds.per_ip);
+
         let mut counts = self.limits.counts.lock();
         let count = counts.per_ip.get(&ip).copied().unwrap_or(0);
-        if count < max {
-            counts.per_ip.insert(ip, count + 1);
-            *counts.per_listener.entry(self.listener.clone()).or_default() += 1;
-            counts.totals.entry(self.listener.clone()).or_default().accepted += 1;
-            self.ip = Some(ip);
+        if count >= max {
+            // Dropping `self` takes this lock.
+            drop(counts);
+            return None;
         }
+        counts.per_ip.insert(ip, count + 1);
+        *counts.per_listener.entry(self.listener.clone()).or_default() += 1;
+        counts.totals.entry(self.listener.clone()).or_default().accepted += 1;
         drop(counts);
-        self.ip.map(|_| self)
+
+        self.ip = Some(ip);
+        Some(self)
     }
 
     /// Gives up the place of a health check, and leaves its share of the rates to clients.

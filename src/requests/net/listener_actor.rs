@@ -22,7 +22,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::closing::Closed;
 use super::connection::{Connection, ConnectionSettings};
-use super::handshake::{CurrentSecurity, Ungreeted, greet};
+use super::handshake::{CurrentSecurity, HandshakeError, greet};
 use super::limits::{ConnectionLimits, Counted};
 use super::proxy;
 use crate::api::authentication::Authentication;
@@ -81,6 +81,7 @@ pub struct ListenerActor {
     shutdown: watch::Sender<bool>,
     /// Each connection holds a clone of this sender, so the channel closes when the last connection has ended.
     alive: Option<mpsc::Sender<()>>,
+    /// The other end of `alive`.
     gone: Option<mpsc::Receiver<()>>,
     /// The last field, so that the supervisor is notified after everything else is dropped.
     _watch: DeathWatch,
@@ -124,27 +125,32 @@ impl Handler<Stop> for ListenerActor {
         self.shutdown.send_replace(true);
         self.alive = None;
         let Some(mut gone) = self.gone.take() else { return };
-        let drained = async move { while gone.recv().await.is_some() {} };
-        ctx.spawn(wrap_future::<_, Self>(drained).map(|(), _, ctx| ctx.stop()));
+        let all_closed = async move { while gone.recv().await.is_some() {} };
+        ctx.spawn(wrap_future::<_, Self>(all_closed).map(|(), _, ctx| ctx.stop()));
     }
 }
 
+/// Accepts connections until the listener stops. The socket is opened, and then served, only when
+/// the node is ready for it.
 async fn accept(
     spec: ListenerSpec,
     shutdown: watch::Receiver<bool>,
     alive: mpsc::Sender<()>,
 ) -> std::io::Result<()> {
     let mut stopping = shutdown.clone();
-    if !may(&spec, Admission::Queue, &mut stopping).await {
-        return drained(&spec.socket, alive).await;
+    if !wait_for_admission(&spec, Admission::Queue, &mut stopping).await {
+        return refuse_new_connections(&spec.socket, alive).await;
     }
     let listener = spec.socket.open()?;
-    if !may(&spec, Admission::Serve, &mut stopping).await {
-        return drained(&spec.socket, alive).await;
+    if !wait_for_admission(&spec, Admission::Serve, &mut stopping).await {
+        return refuse_new_connections(&spec.socket, alive).await;
     }
+
+    // Mirror links find the listener here, for as long as this function runs.
     let serving: Arc<dyn std::any::Any + Send + Sync> = Arc::new(spec.clone());
     spec.context.serving.lock().insert(spec.name.to_string(), Arc::downgrade(&serving));
-    let door = Rc::new(Door {
+
+    let intake = Rc::new(ConnectionIntake {
         spec: spec.clone(),
         shutdown,
         alive: alive.downgrade(),
@@ -152,45 +158,53 @@ async fn accept(
         held: Arc::default(),
         crowded: Notify::new(),
     });
+
     loop {
         let next = async {
-            door.until_room().await;
+            intake.until_room().await;
             let accepted = listener.accept().await;
             // Meanwhile another listener may have taken the node's last place, or a limit may have changed.
-            door.until_room().await;
+            intake.until_room().await;
             accepted
         };
         let accepted = tokio::select! {
             // Poll the branches in a fixed order, so that a simulation can repeat a run.
             biased;
-            _ = stopping.wait_for(|stopping| *stopping) => return drained(&spec.socket, alive).await,
+            _ = stopping.wait_for(|stopping| *stopping) => return refuse_new_connections(&spec.socket, alive).await,
             accepted = next => accepted,
         };
-        match accepted {
-            Ok((stream, peer)) => {
-                // On a socket for IPv6 and IPv4, clients of IPv4 keep their own address.
-                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                #[cfg(debug_assertions)]
-                vltava_runtime::faults::pass("accept", &spec.name);
-                let place = spec.limits.place(&spec.name);
-                if spec.balancers.iter().any(|range| range.contains(peer.ip())) {
-                    task::spawn(door.clone().admit_proxied(stream, peer, place));
-                } else {
-                    door.admit(stream, peer, place);
-                }
-            }
+
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
             // The peer has gone before the accept, or there are no free file descriptors. The listener must survive
             // both.
             Err(error) => {
                 tracing::warn!(listener = %spec.name, %error, "cannot accept a connection");
                 tokio::time::sleep(PAUSE).await;
+                continue;
             }
+        };
+
+        // On a socket for IPv6 and IPv4, clients of IPv4 keep their own address.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        #[cfg(debug_assertions)]
+        vltava_runtime::faults::pass("accept", &spec.name);
+        let place = spec.limits.place(&spec.name);
+        if spec.balancers.iter().any(|range| range.contains(peer.ip())) {
+            task::spawn(intake.clone().admit_proxied(stream, peer, place));
+        } else {
+            intake.admit(stream, peer, place);
         }
     }
 }
 
-/// Waits until the listener's admission level reaches `wanted`. False if the listener stops first.
-async fn may(spec: &ListenerSpec, wanted: Admission, stopping: &mut watch::Receiver<bool>) -> bool {
+/// Waits until the listener's admission level reaches `wanted`. Returns `false` if the listener
+/// stops first.
+async fn wait_for_admission(
+    spec: &ListenerSpec,
+    wanted: Admission,
+    stopping: &mut watch::Receiver<bool>,
+) -> bool {
     let mut admission = spec.admission.clone();
     tokio::select! {
         biased;
@@ -216,27 +230,30 @@ fn hold(stream: Stream, hold_ms: Millis, counted: Counted, held: &Arc<()>) {
 
 /// Refuses new connections: the node may need a while to stop, and nobody would answer them. Dropping `alive` lets the
 /// listener stop when its last connection ends; this future ends with it.
-async fn drained(socket: &Listener, alive: mpsc::Sender<()>) -> std::io::Result<()> {
+async fn refuse_new_connections(socket: &Listener, alive: mpsc::Sender<()>) -> std::io::Result<()> {
     socket.close();
     drop(alive);
     std::future::pending().await
 }
 
 /// Takes the accepted connections of a listener.
-struct Door {
+struct ConnectionIntake {
     spec: ListenerSpec,
     shutdown: watch::Receiver<bool>,
     alive: mpsc::WeakSender<()>,
+    /// The index of the thread that gets the next connection.
     next_thread: Cell<usize>,
+    /// Each connection that [`hold`] keeps has a clone, so the references count them.
     held: Arc<()>,
     /// Tells that a limit keeps new connections waiting.
     crowded: Notify,
 }
 
-impl Door {
+impl ConnectionIntake {
     /// Waits until the limits allow another connection.
     async fn until_room(self: &Rc<Self>) {
         let ListenerSpec { limits, name, .. } = &self.spec;
+        // Each connection that waits for its balancer's header holds a reference to `self`.
         let for_headers = || (Rc::strong_count(self) > HEADERS_MAX).then_some(PAUSE);
         while let Some(wait) = limits.wait(name, std::time::Instant::now()).or_else(for_headers) {
             self.crowded.notify_waiters();
@@ -245,7 +262,9 @@ impl Door {
         }
     }
 
-    /// Admits a connection of a load balancer under the address of its client.
+    /// Reads the header of a load balancer's connection, and admits the connection under the
+    /// address of its client. A connection that stays silent is closed when it is idle for too
+    /// long, or keeps others waiting.
     async fn admit_proxied(
         self: Rc<Self>,
         mut stream: Stream,
@@ -265,6 +284,7 @@ impl Door {
             }
             _ = shutdown.wait_for(|stopping| *stopping) => return,
         };
+
         match client {
             Ok(Some(client)) => self.admit(stream, client, place),
             Ok(None) => place.refund(),
@@ -285,7 +305,9 @@ impl Door {
         {
             return hold(stream, hold_ms, counted, &self.held);
         }
-        let (Ok(stream), Some(alive)) = (prepared(stream), self.alive.upgrade()) else { return };
+
+        let Ok(stream) = prepare_socket(stream) else { return };
+        let Some(alive) = self.alive.upgrade() else { return };
         let thread = &spec.threads[self.next_thread.get()];
         self.next_thread.set((self.next_thread.get() + 1) % spec.threads.len());
         let spec = spec.clone();
@@ -300,7 +322,8 @@ impl Door {
     }
 }
 
-/// Serves one connection until it ends.
+/// Makes the handshake, and serves the connection until it ends, its certificate is revoked, or the
+/// LDAP directory's answer about its user is no longer valid.
 async fn serve(
     spec: ListenerSpec,
     stream: Stream,
@@ -315,14 +338,15 @@ async fn serve(
     };
     let (stream, authentication) = match greeted {
         Ok(greeted) => greeted,
-        Err(Ungreeted::Gone) => {
+        Err(HandshakeError::Gone) => {
             return tracing::debug!(listener = %spec.name, %peer, "the peer has left without a TLS handshake");
         }
-        Err(Ungreeted::Refused(why)) => {
+        Err(HandshakeError::Refused(why)) => {
             tracing::info!(listener = %spec.name, %peer, why, "a TLS handshake has failed");
             return;
         }
     };
+
     let watched = watched.as_ref().map(Arc::downgrade).unwrap_or_default();
     let session = Arc::new(Session { watched, ..session(&spec, peer, authentication) });
     let settings =
@@ -332,6 +356,7 @@ async fn serve(
         .until_revoked(|chain| spec.security.load().tls.as_ref()?.revocation(chain));
     let has_directory = spec.security.load().directory.is_some();
     let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
+
     tokio::select! {
         biased;
         why = revoked => tracing::info!(listener = %session.listener, %peer, why, "connection closed"),
@@ -344,6 +369,7 @@ async fn serve(
     share_end::disconnected(&context, &session);
 }
 
+/// The state of a new connection of the listener.
 fn session(spec: &ListenerSpec, peer: SocketAddr, authentication: Authentication) -> Session {
     Session {
         listener: spec.name.clone(),
@@ -385,6 +411,7 @@ pub async fn serve_opened(
     let mut connection =
         Connection::new(stream, spec.context.clone(), session.clone(), settings, &spec.limits);
     connection.only_user = Some(user.into());
+
     let (_running, shutdown) = watch::channel(false);
     let has_directory = spec.security.load().directory.is_some();
     tokio::select! {
@@ -392,17 +419,18 @@ pub async fn serve_opened(
         () = session.authentication.until_lease_is_over(), if has_directory => {}
         closed = connection.serve(shutdown) => log_close(&session, &closed),
     }
+
     share_end::disconnected(&spec.context, &session);
-    match session.principal().as_str() {
-        other if other != user && session.authentication.frame_bytes_max().is_none() => {
-            Err(other.to_owned())
-        }
-        _ => Ok(()),
+    let principal = session.principal().as_str();
+    let is_logged_in = session.authentication.frame_bytes_max().is_none();
+    if is_logged_in && principal != user {
+        return Err(principal.to_owned());
     }
+    Ok(())
 }
 
 /// Sets the options of an accepted socket, and takes it off this thread.
-fn prepared(stream: Stream) -> std::io::Result<Detached> {
+fn prepare_socket(stream: Stream) -> std::io::Result<Detached> {
     if let Some(socket) = stream.as_tcp() {
         // Responses are gathered into one write already: Nagle's algorithm would only delay it.
         socket.set_nodelay(true)?;
@@ -436,7 +464,7 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let _peer = tokio::net::TcpStream::connect(address).await.expect("connected");
         let (stream, _) = listener.accept().await.expect("accepted");
-        let Detached::Tcp(stream) = prepared(Stream::Tcp(stream)).expect("a socket") else {
+        let Detached::Tcp(stream) = prepare_socket(Stream::Tcp(stream)).expect("a socket") else {
             panic!("it is a socket of the system");
         };
         assert!(SockRef::from(&stream).keepalive().expect("an option"));

@@ -1,11 +1,14 @@
 //! Limits the memory of all requests: from the first received byte to the answer, or for requests that may wait for
 //! long, until the bytes are no longer used.
 //!
-//! A connection is charged for received bytes, not for announced ones, and small requests are free. If the memory is
-//! used up, connections stop reading until others release some. One connection at a time may exceed the limit, so that
-//! a request that has begun can end. Slow connections leave a part of the memory to the others, and ask for a whole
-//! request at once: otherwise all would begin one, and none would end it. Buffers of finished large requests are
-//! recycled while there are connections that send such requests. Never closes a connection.
+//! A connection is charged for received bytes, not for announced ones, and small requests are free.
+//! If the memory is used up, connections stop reading until others release some. One connection at
+//! a time may exceed the limit, so that a request that has begun can end. This module never closes
+//! a connection.
+//!
+//! Slow connections leave a part of the memory to the others, and reserve a whole request at once:
+//! otherwise each would begin a request, and none could end it. The buffers of large requests are
+//! recycled while there are connections that send such requests.
 //!
 //! ```text
 //! bytes of a connection    charged to
@@ -59,29 +62,30 @@ struct Spare {
 
 impl RequestMemory {
     pub(crate) fn new(max: Option<usize>) -> Arc<Self> {
-        let held = AtomicUsize::new(0);
-        let overdrawn = AtomicBool::new(false);
-        let max = max.unwrap_or_else(default_bytes);
-        let waiting = Mutex::default();
-        let spare = Mutex::default();
-        Arc::new(Self { max, held, overdrawn, waiting, spare })
+        Arc::new(Self {
+            max: max.unwrap_or_else(default_bytes),
+            held: AtomicUsize::new(0),
+            overdrawn: AtomicBool::new(false),
+            waiting: Mutex::default(),
+            spare: Mutex::default(),
+        })
     }
 
     /// A buffer of at least `bytes` bytes.
     fn buffer(self: &Arc<Self>, bytes: usize) -> Buffer {
         let spare = &mut self.spare.lock().buffers;
         let bytes = match spare.iter().rposition(|buffer| buffer.len() >= bytes) {
-            Some(at) => spare.remove(at),
+            Some(index) => spare.remove(index),
             None => vec![0; bytes.next_multiple_of(BUFFER_STEP)],
         };
         Buffer { bytes, memory: self.clone() }
     }
 
     /// Recycles a buffer, unless there are enough, or no connection that uses them.
-    fn put_aside(&self, buffer: Vec<u8>) {
+    fn recycle(&self, buffer: Vec<u8>) {
         let Spare { buffers, users } = &mut *self.spare.lock();
-        let aside: usize = buffers.iter().map(Vec::len).sum();
-        if *users > 0 && aside + buffer.len() <= SPARE_MAX {
+        let spare_bytes: usize = buffers.iter().map(Vec::len).sum();
+        if *users > 0 && spare_bytes + buffer.len() <= SPARE_MAX {
             buffers.push(buffer);
         }
     }
@@ -91,6 +95,7 @@ impl RequestMemory {
         self.waiting.lock().len()
     }
 
+    /// Adds `bytes` to the memory in use, and returns `false` if that would exceed the limit.
     fn take(&self, bytes: usize, is_slow: bool) -> bool {
         let max = if is_slow { self.max - self.max / 4 } else { self.max };
         let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= max);
@@ -145,6 +150,8 @@ impl Share {
         self.try_hold(bytes)
     }
 
+    /// Raises this connection's share to `bytes`, or else makes it the one that may exceed the
+    /// limit, if no other is.
     fn try_hold(&mut self, bytes: usize) -> bool {
         if self.memory.take(bytes - self.held, self.is_slow) {
             self.held = bytes;
@@ -158,7 +165,8 @@ impl Share {
 
     /// A buffer for a request of `bytes` bytes, for which [`Share::may_hold`] has agreed.
     pub(crate) fn buffer(&mut self, bytes: usize) -> Buffer {
-        if !std::mem::replace(&mut self.uses_buffers, true) {
+        if !self.uses_buffers {
+            self.uses_buffers = true;
             self.memory.spare.lock().users += 1;
         }
         self.memory.buffer(bytes)
@@ -172,38 +180,42 @@ impl Share {
         share.overdrawn = std::mem::take(&mut self.overdrawn);
         self.held -= share.held;
         let share = Arc::new(Mutex::new(share));
-        (Bytes::from_owner(Paid { frame, _share: share.clone() }), share)
+        (Bytes::from_owner(ChargedFrame { frame, _share: share.clone() }), share)
     }
 
-    /// Releases the request memory that this connection holds beyond `bytes`.
+    /// Releases the request memory that this connection holds beyond `bytes`. If the connection has
+    /// exceeded the limit, and `bytes` fit again, it lets another connection exceed it.
     pub(crate) fn keep(&mut self, bytes: usize) {
         let bytes = if bytes <= FREE_BYTES { 0 } else { bytes };
-        let more = bytes.saturating_sub(self.held);
+        let lacking = bytes.saturating_sub(self.held);
         let given_back = self.held.saturating_sub(bytes);
-        let settled = self.overdrawn && (more == 0 || self.memory.take(more, self.is_slow));
+        let ends_overdraft =
+            self.overdrawn && (lacking == 0 || self.memory.take(lacking, self.is_slow));
+
         if given_back > 0 {
             let before = self.memory.held.fetch_sub(given_back, Ordering::AcqRel);
             debug_assert!(before >= given_back, "gives back {given_back} of {before} bytes");
         }
-        if settled {
+        if ends_overdraft {
             self.overdrawn = false;
             self.memory.overdrawn.store(false, Ordering::Release);
         }
-        self.held = if settled { bytes } else { self.held.min(bytes) };
-        if given_back > 0 || settled {
+        self.held = if ends_overdraft { bytes } else { self.held.min(bytes) };
+
+        if given_back > 0 || ends_overdraft {
             self.memory.wake();
         }
     }
 }
 
 /// A frame together with its charge against the request memory limit.
-struct Paid {
+struct ChargedFrame {
     frame: Bytes,
     /// The frame's memory charge. Declared after the frame, so that it is released after the frame is freed.
     _share: Arc<Mutex<Share>>,
 }
 
-impl AsRef<[u8]> for Paid {
+impl AsRef<[u8]> for ChargedFrame {
     fn as_ref(&self) -> &[u8] {
         &self.frame
     }
@@ -237,7 +249,7 @@ impl AsRef<[u8]> for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        self.memory.put_aside(std::mem::take(&mut self.bytes));
+        self.memory.recycle(std::mem::take(&mut self.bytes));
     }
 }
 

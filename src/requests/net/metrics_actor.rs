@@ -46,7 +46,7 @@ const CONNECTIONS_MAX: usize = 128;
 const SCRAPERS_MAX: usize = 8;
 /// The most scrapers that are served or waiting. More are refused, so that a connection is always left for health
 /// checks.
-const SCRAPERS_HERE_MAX: usize = 100;
+const SCRAPERS_PRESENT_MAX: usize = 100;
 /// Prometheus' text format.
 const SERIES_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
@@ -87,7 +87,7 @@ pub struct Checks {
 /// The concurrency limits for scrapers.
 struct Scrapers {
     /// Permits for scrapers that are served or waiting.
-    here: Arc<Semaphore>,
+    present: Arc<Semaphore>,
     /// Permits for scrapers that are served.
     served: Arc<Semaphore>,
 }
@@ -136,7 +136,7 @@ async fn accept(spec: MetricsSpec) -> std::io::Result<()> {
         limits: LIMITS,
     };
     let scrapers = Scrapers {
-        here: Arc::new(Semaphore::new(SCRAPERS_HERE_MAX)),
+        present: Arc::new(Semaphore::new(SCRAPERS_PRESENT_MAX)),
         served: Arc::new(Semaphore::new(SCRAPERS_MAX)),
     };
     listener.run(Rc::new(Endpoint { spec, scrapers })).await
@@ -165,19 +165,24 @@ impl Service for Endpoint {
     }
 }
 
+/// Answers one HTTP request. Health checks are answered at once, and all other requests wait for a
+/// turn.
 async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
     let time_limit = scrape_timeout(&head).unwrap_or_default();
     let deadline = Instant::now() + time_limit.max(SEND_TIMEOUT);
+
     let answering = async {
         if matches!(&*head.path, "/healthz" | "/readyz") {
             return Some(respond(&head, spec).await);
         }
-        let place = scrapers.here.clone().try_acquire_owned().ok()?;
+        let place = scrapers.present.clone().try_acquire_owned().ok()?;
         let turn = scrapers.served.clone().acquire_owned().await.ok()?;
         let answer = respond(&head, spec).await;
+        // The permits are held until the body has been sent.
         Some(Answer { body: answer.body.holding((place, turn)), ..answer })
     };
     let answer = timeout_at(deadline, answering).await.ok().flatten();
+
     let Answer { status, content_type, body } =
         answer.unwrap_or_else(|| Answer::text(503, "too many scrapers are waiting\n"));
     let mut headers = vec![("Content-Type", content_type.to_owned())];
@@ -221,6 +226,7 @@ impl Answer {
     }
 }
 
+/// Routes a request by its method and its path.
 async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
     if head.is_by_foreign_name(&spec.host_names) {
         let text =
@@ -257,6 +263,7 @@ async fn series(spec: &MetricsSpec) -> Answer {
     Answer { status: 200, content_type: SERIES_TYPE, body }
 }
 
+/// Runs a health check, and answers with status 200, or with 503 and the causes.
 async fn health(check: &Check, is_text: bool) -> Answer {
     let causes = check().await;
     let (status, word) = if causes.is_empty() { (200, "ok") } else { (503, "failed") };
@@ -395,7 +402,8 @@ mod tests {
             for _ in 0..=CONNECTIONS_MAX {
                 scrapers.push(ask("/metrics").await);
             }
-            let (mut probe, mut answer) = (ask("/healthz").await, String::new());
+            let mut probe = ask("/healthz").await;
+            let mut answer = String::new();
             let reading = timeout(Duration::from_secs(60), probe.read_to_string(&mut answer));
             assert!(reading.await.is_ok() && answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
         });

@@ -1,4 +1,4 @@
-//! The bytes that a connection still has to send, and pieces of files.
+//! The responses that a connection still has to send: bytes in memory, and records in files.
 //!
 //! Answers that are ready together are sent in one write.
 //!
@@ -25,6 +25,7 @@ const GATHERED_MAX: usize = 8;
 /// The bytes after which a connection lets the others of its thread run.
 const FLUSH_BYTES_MAX: usize = 1 << 20;
 
+/// A part of the queued responses.
 enum Chunk {
     Bytes(BytesMut),
     Shared(Bytes),
@@ -76,6 +77,8 @@ impl Output {
         }
     }
 
+    /// Queues bytes. Small ones are appended to the last chunk, so that many answers need one
+    /// write.
     fn push_bytes(&mut self, bytes: BytesMut) {
         match self.chunks.back_mut() {
             Some(Chunk::Bytes(last)) if last.len() + bytes.len() <= 64 * 1024 => {
@@ -94,7 +97,8 @@ impl Output {
         }
     }
 
-    /// Sends as much as the socket takes; ready when nothing is left.
+    /// Sends as much as the socket takes. Ready when nothing is left. After [`FLUSH_BYTES_MAX`] it
+    /// yields, and wakes itself.
     pub(crate) fn poll_flush(
         &mut self,
         stream: &mut Stream,
@@ -106,23 +110,28 @@ impl Output {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            // The bytes before a piece leave with it.
-            let at = usize::from(matches!(self.chunks[0], Chunk::Bytes(_)));
-            match self.poll_piece(at, stream, cx)? {
-                Poll::Pending if at == 0 => return Poll::Pending,
-                Poll::Ready(lent @ 1..) => {
-                    self.sent(lent);
+
+            // If a file comes first, or right after some bytes, read its next piece, so that these
+            // bytes leave with it.
+            let file_index = usize::from(matches!(self.chunks[0], Chunk::Bytes(_)));
+            match self.poll_piece(file_index, stream, cx)? {
+                Poll::Pending if file_index == 0 => return Poll::Pending,
+                // The socket has taken bytes straight from the page cache.
+                Poll::Ready(sent @ 1..) => {
+                    self.advance(sent);
                     continue;
                 }
                 _ => {}
             }
+
             let sent = ready!(self.poll_write(Pin::new(stream), cx))?;
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.sent(sent);
+            self.advance(sent);
             self.is_held_back = matches!(stream, Stream::Tls(_));
         }
+
         if self.is_held_back {
             ready!(Pin::new(stream).poll_flush(cx))?;
             self.is_held_back = false;
@@ -130,21 +139,24 @@ impl Output {
         Poll::Ready(Ok(()))
     }
 
-    /// If the chunk at `at` is in a file, queues its next piece in front of it. Gives the bytes that are sent already.
+    /// If the chunk at `index` is in a file, reads its next piece, and queues that in front of it.
+    ///
+    /// A plain socket may be given the chunk before it and the piece on the way. Returns how many
+    /// bytes it has taken.
     fn poll_piece(
         &mut self,
-        at: usize,
+        index: usize,
         stream: &Stream,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         let mut chunks = self.chunks.iter_mut();
-        let head = chunks.by_ref().take(at).find_map(|it| it.bytes()).unwrap_or_default();
+        let head = chunks.by_ref().take(index).find_map(|chunk| chunk.bytes()).unwrap_or_default();
         let Some(Chunk::File(pieces)) = chunks.next() else { return Poll::Ready(Ok(0)) };
         let (piece, sent) = ready!(pieces.poll_next(stream.as_tcp().map(AsFd::as_fd), head, cx))?;
         if pieces.is_done() {
-            self.chunks[at] = Chunk::Shared(piece);
+            self.chunks[index] = Chunk::Shared(piece);
         } else {
-            self.chunks.insert(at, Chunk::Shared(piece));
+            self.chunks.insert(index, Chunk::Shared(piece));
         }
         Poll::Ready(Ok(sent))
     }
@@ -160,7 +172,8 @@ impl Output {
         }
     }
 
-    /// The kernel goes on with one write for as long as the peer keeps up, so its size needs a limit.
+    /// The chunks in memory at the front of the queue, for one write. The kernel goes on with a
+    /// write for as long as the peer keeps up, so its size needs a limit.
     fn next_write(&self) -> SmallVec<[IoSlice<'_>; GATHERED_MAX]> {
         let mut room = FLUSH_BYTES_MAX;
         let ready = self.chunks.iter().take(GATHERED_MAX).map_while(Chunk::bytes);
@@ -172,7 +185,8 @@ impl Output {
         fitting.collect()
     }
 
-    fn sent(&mut self, mut sent: usize) {
+    /// Removes `sent` bytes from the front of the queue.
+    fn advance(&mut self, mut sent: usize) {
         self.queued_bytes -= sent;
         while sent > 0 {
             let bytes: &mut dyn Buf = match self.chunks.front_mut() {

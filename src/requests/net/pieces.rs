@@ -38,9 +38,11 @@ impl Pieces {
         self.read >= self.slice.len
     }
 
-    /// The next whole batches. After an error the response cannot be completed.
+    /// Reads and checks the next whole batches. After an error the response cannot be completed.
     ///
-    /// A plain `socket` may get `head` and the batches at once. The number says how many of those bytes it has taken.
+    /// If the batches are in the page cache, a plain `socket` is given `head` and their pages at
+    /// once. The returned number says how many of those bytes it has taken. Other batches are read
+    /// on the blocking pool.
     pub(super) fn poll_next(
         &mut self,
         socket: Option<BorrowedFd<'_>>,
@@ -50,17 +52,23 @@ impl Pieces {
         let slice = &self.slice;
         let from = self.read;
         let mut piece = Piece::spare();
-        let read = || match socket {
+
+        let read_piece = || match socket {
             Some(_) => slice.lend_piece(from, PIECE_BYTES, &mut piece.buffer),
             None => Ok((slice.read_piece(from, PIECE_BYTES, &mut piece.buffer)?, None)),
         };
+        let cached = if self.loading.is_none() { cached_only(read_piece) } else { None };
+
         let mut sent = 0;
-        let piece = match self.loading.is_none().then(|| cached_only(read)).flatten() {
-            Some(read) => {
-                let (len, loan) = read?;
+        let piece = match cached {
+            Some(cached) => {
+                let (len, pages) = cached?;
                 piece.len = len;
-                sent =
-                    loan.zip(socket).map_or(0, |(mut loan, socket)| loan.send(socket, head, len));
+                if let Some(mut pages) = pages
+                    && let Some(socket) = socket
+                {
+                    sent = pages.send(socket, head, len);
+                }
                 piece
             }
             None => {
@@ -73,6 +81,7 @@ impl Pieces {
                 loaded??
             }
         };
+
         self.read += piece.len;
         Poll::Ready(Ok((Bytes::from_owner(piece), sent)))
     }

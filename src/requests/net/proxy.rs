@@ -21,23 +21,28 @@ pub(super) const UNEXPECTED: &str = "it begins with a header of the PROXY protoc
 /// # Errors
 /// An entry is neither an address nor a range.
 pub fn balancers(config: &Config) -> Result<Vec<Range>, String> {
-    let range = |text: &String| match text.parse::<IpAddr>() {
-        Ok(ip) => Range::parse(&format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 })),
-        Err(_) => Range::parse(text),
-    };
-    let all = config.proxy_protocol_addresses().iter().map(range).collect::<Result<Vec<_>, _>>();
-    all.map_err(|why| format!("proxy.protocol.addresses takes IP addresses and ranges: {why}"))
+    config
+        .proxy_protocol_addresses()
+        .iter()
+        .map(|text| match text.parse::<IpAddr>() {
+            Ok(ip) => Range::parse(&format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 })),
+            Err(_) => Range::parse(text),
+        })
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|why| format!("proxy.protocol.addresses takes IP addresses and ranges: {why}"))
 }
 
-/// Reads the header, and returns the client's address. None for a health check: the balancer names no other address,
-/// and leaves without a byte more.
+/// Reads the header, and returns the client's address. Returns `None` for a health check: the
+/// balancer names no other address, and leaves without sending another byte.
 pub(super) async fn client(
     stream: &mut Stream,
     balancer: SocketAddr,
 ) -> io::Result<Option<SocketAddr>> {
     match proxy_header::client(stream).await {
         Ok(Some(client)) if client.ip() != balancer.ip() => Ok(Some(client)),
-        Ok(own) => Ok(first_bytes(stream).await.map(|_| own.unwrap_or(balancer))),
+        // The balancer connects for itself. That is a health check, unless it goes on to send
+        // something.
+        Ok(named) => Ok(first_bytes(stream).await.map(|_| named.unwrap_or(balancer))),
         Err(why) if matches!(why.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
             Ok(None)
         }

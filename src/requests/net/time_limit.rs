@@ -27,16 +27,24 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// The time at which the connection is closed unless the client sends more: after a silence, and where it matters,
-    /// also below a megabyte per second. None where only `connections.max.idle.ms` applies.
+    /// The time at which the connection is closed unless the client sends more. `None` if only
+    /// `connections.max.idle.ms` applies.
+    ///
+    /// A silence always counts. If others wait for memory, or the client has not logged in, it must
+    /// also keep up a megabyte per second.
     pub(super) fn stalls_at(&self) -> Option<Instant> {
         if !self.is_large && !self.is_unauthenticated {
             return None;
         }
-        let silent = self.last_active + STALL_MAX;
-        let began = self.began.filter(|_| self.is_wanted || self.is_unauthenticated);
-        let sent = Duration::from_micros(u64::try_from(self.bytes).unwrap_or(u64::MAX));
-        Some(began.map_or(silent, |began| silent.min(began + STALL_MAX + sent)))
+        let silence_end = self.last_active + STALL_MAX;
+        if let Some(began) = self.began
+            && (self.is_wanted || self.is_unauthenticated)
+        {
+            // Each byte earns a microsecond.
+            let earned = Duration::from_micros(u64::try_from(self.bytes).unwrap_or(u64::MAX));
+            return Some(silence_end.min(began + STALL_MAX + earned));
+        }
+        Some(silence_end)
     }
 }
 

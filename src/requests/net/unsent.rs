@@ -13,6 +13,7 @@ use vltava_metrics::{ApiSlot, Metrics};
 
 struct Response {
     slot: ApiSlot,
+    /// When the response was queued.
     ready: Instant,
     /// Where the response ends, in bytes of all the connection's responses so far.
     end: u64,
@@ -47,25 +48,25 @@ impl Unsent {
         if left_bytes == 0 && self.first_since.is_none() {
             return self.responses.clear();
         }
+
         let now = moment.now();
         let taken = self.bytes - left_bytes as u64;
-        let gone = self.responses.iter().take_while(|response| response.end <= taken).count();
-        for response in self.responses.drain(..gone) {
+        let sent_count = self.responses.iter().take_while(|response| response.end <= taken).count();
+        for response in self.responses.drain(..sent_count) {
             // Skips the timing of responses that the socket accepted at once.
             let Some(since) = self.first_since else { continue };
-            let us = |from: Instant, to: Instant| {
-                u64::try_from(to.saturating_duration_since(from).as_micros()).unwrap_or(u64::MAX)
-            };
-            let queued_us = us(response.ready, since);
-            let took_us = us(since, now);
+            let queued_us = micros_between(response.ready, since);
+            let took_us = micros_between(since, now);
             self.metrics.requests.sent_late(response.slot, queued_us, took_us);
             self.first_since = Some(now);
         }
+
         let is_late = !self.responses.is_empty();
         self.first_since = if is_late { self.first_since.or(Some(now)) } else { None };
         self.count(self.responses.len());
     }
 
+    /// Tells the metrics that so many responses of this connection are `waiting`.
     fn count(&mut self, waiting: usize) {
         let requests = &self.metrics.requests;
         match waiting.checked_sub(self.counted) {
@@ -74,6 +75,10 @@ impl Unsent {
         }
         self.counted = waiting;
     }
+}
+
+fn micros_between(from: Instant, to: Instant) -> u64 {
+    u64::try_from(to.saturating_duration_since(from).as_micros()).unwrap_or(u64::MAX)
 }
 
 impl Drop for Unsent {

@@ -1,4 +1,4 @@
-//! The login of a client that hands over its password or its token, as over HTTP.
+//! The login of a client that sends its password or its token itself, as over HTTP.
 //!
 //! Both sides of a whole SASL exchange run in this process. So the users, the checks and the session expiry are the
 //! same as on a Kafka protocol listener.
@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use super::{Attempt, session_of};
+use super::{Attempt, principal_and_session_ms};
 use crate::api::authorize::host_of;
 use crate::api::context::Context;
 use vltava_network::ldap::{Lease, Member};
@@ -30,7 +30,7 @@ pub enum Credentials {
     Password {
         /// The name of the user.
         user: String,
-        /// The password.
+        /// The password in clear text.
         password: String,
     },
     /// For OAUTHBEARER.
@@ -76,7 +76,9 @@ impl Grant {
 }
 
 impl Credentials {
-    /// Authenticates the credentials with the SASL mechanisms of a listener.
+    /// Authenticates the credentials with the SASL mechanisms of a listener. A password that they
+    /// refuse goes to the listener's LDAP directory, unless the user has an account on the listener
+    /// itself.
     pub async fn check(
         &self,
         context: &Context,
@@ -87,30 +89,37 @@ impl Credentials {
             .as_ref()
             .ok_or_else(|| refusal("the listener has no SASL mechanisms"))?;
         let users = users(context);
-        let mut listed_ms = None;
+
+        // Set if the directory has checked the password: how long its check is valid.
+        let mut directory_login_ms = None;
         let (mechanism, identity) = match self {
-            Self::Token(token) => (Mechanism::OAuthBearer, by_token(context, logins, token).await?),
+            Self::Token(token) => {
+                (Mechanism::OAuthBearer, check_token(context, logins, token).await?)
+            }
             Self::Password { user, password } => {
-                match (
-                    by_password(logins, user, password, &users).await,
-                    security.password_directory(),
-                ) {
-                    (Err(_), Some(directory)) if !logins.server.has_account(user) => {
-                        listed_ms = i64::try_from(directory.login_age_max().as_millis()).ok();
-                        (Mechanism::Plain, Box::pin(directory.log_in(user, password)).await?)
-                    }
-                    (outcome, _) => outcome?,
+                let outcome = check_password(logins, user, password, &users).await;
+                if outcome.is_err()
+                    && let Some(directory) = security.password_directory()
+                    && !logins.server.has_account(user)
+                {
+                    directory_login_ms = i64::try_from(directory.login_age_max().as_millis()).ok();
+                    (Mechanism::Plain, Box::pin(directory.log_in(user, password)).await?)
+                } else {
+                    outcome?
                 }
             }
             Self::Unreadable => {
                 return Err(refusal("the Authorization header is neither Basic nor Bearer"));
             }
         };
+
         // Only a new check shows that a password has changed in the directory.
-        let limits = listed_ms.into_iter().chain([logins.reauth_max_ms(mechanism)]);
+        let limits = directory_login_ms.into_iter().chain([logins.reauth_max_ms(mechanism)]);
         let reauth_max_ms = limits.filter(|ms| *ms > 0).min().unwrap_or(0);
-        let (principal, session_ms) = session_of(&identity, reauth_max_ms, context.clock.now());
-        let Member { principal, lease } = security.member(principal, listed_ms.is_some()).await?;
+        let (principal, session_ms) =
+            principal_and_session_ms(&identity, reauth_max_ms, context.clock.now());
+        let Member { principal, lease } =
+            security.member(principal, directory_login_ms.is_some()).await?;
         Ok(Grant {
             lease,
             scram: users.scram(mechanism, principal.name()),
@@ -132,13 +141,15 @@ pub fn report_login(
         .report(context, outcome);
 }
 
-async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Identity, Failure> {
+/// Checks a bearer token by an OAUTHBEARER exchange.
+async fn check_token(context: &Context, logins: &Logins, token: &str) -> Result<Identity, Failure> {
     let exchange = logins.server.begin(Mechanism::OAuthBearer);
     let mut exchange = exchange.ok_or_else(|| refusal("the listener does not accept tokens"))?;
     let mut message = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
     if let Some(wait) = exchange.key_wait(message.as_bytes()) {
         Box::pin(wait.finish()).await;
     }
+
     let users = users(context);
     loop {
         match exchange.step(message.as_bytes(), &users, users.now_ms) {
@@ -150,29 +161,31 @@ async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Ide
     }
 }
 
-async fn by_password(
+/// Tries a password with each enabled mechanism. If none accepts it, returns the failure of the
+/// last.
+async fn check_password(
     logins: &Logins,
     user: &str,
     password: &str,
     users: &UsersOf,
 ) -> Result<(Mechanism, Identity), Failure> {
-    let mut last = refusal("the listener does not accept passwords");
+    let mut last_failure = refusal("the listener does not accept passwords");
     for mechanism in WITH_PASSWORDS {
         let Some(exchange) = logins.server.begin(mechanism) else { continue };
         let login = Login::with_password(mechanism, user.to_owned(), password.to_owned());
         let client = login.begin("").await.map_err(refusal)?;
         let users = UsersOf { image: users.image.clone(), now_ms: users.now_ms };
-        match spawn_blocking(move || converse(client, exchange, &users)).await {
+        match spawn_blocking(move || run_exchange(client, exchange, &users)).await {
             Ok(Ok(identity)) => return Ok((mechanism, identity)),
-            Ok(Err(failure)) => last = failure,
-            Err(error) => last = refusal(error.to_string()),
+            Ok(Err(failure)) => last_failure = failure,
+            Err(error) => last_failure = refusal(error.to_string()),
         }
     }
-    Err(last)
+    Err(last_failure)
 }
 
 /// Runs the client and the server side of a SASL exchange. Slow: SCRAM hashes the password thousands of times.
-fn converse(
+fn run_exchange(
     mut client: ClientExchange,
     mut server: Exchange,
     users: &UsersOf,

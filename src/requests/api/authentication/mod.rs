@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use super::policy::{Key, Policy};
 pub(super) use report::Attempt;
 use vltava_metadata::Image;
-use vltava_network::ldap::Lease;
+use vltava_network::ldap::{Directory, Lease};
 use vltava_network::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::{Groups, Principal};
@@ -41,22 +41,24 @@ const ENDLESS: u64 = u64::MAX;
 /// The shortest time between two logins on one connection, as in Kafka.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a connection looks whether the directory's answer about its user still counts.
+/// How often a connection checks whether the LDAP directory's answer about its user is still valid.
 const LEASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The authentication state of one connection.
 #[derive(Debug)]
 pub struct Authentication {
-    /// The user. Its groups are those of the first login: `current` has those that count.
+    /// The user. The groups in it are those of the first login; `current` has the valid ones.
     principal: OnceLock<Principal>,
     /// Only the connection's thread uses it, so the lock is never contended.
     current: Mutex<Current>,
     /// How long requests other than those of the login are accepted, in ms after `since`; 0 until the peer is
     /// authenticated.
     open_ms: AtomicU64,
+    /// When the connection was opened.
     since: Instant,
-    /// The directory's answer about the user, if it was asked.
+    /// The validity of the LDAP directory's answer about the user, if the directory was asked.
     lease: OnceLock<Lease>,
+    /// `None` if the peer was known without SASL.
     login: Option<Login>,
 }
 
@@ -103,12 +105,29 @@ pub(super) enum Progress {
     Failed(Failure),
 }
 
-/// The user of a login, and the length of its session; 0 if it does not end.
-fn session_of(identity: &Identity, reauth_max_ms: i64, now_ms: Millis) -> (Principal, i64) {
-    let principal = Principal::of(&identity.principal).in_groups(identity.groups.clone());
-    let principal = principal.by_token(identity.by_token.is_some());
-    let ends = [reauth_max_ms, identity.expires_at_ms.map_or(0, |at| (at - now_ms).max(1))];
-    (principal, ends.into_iter().filter(|ms| *ms > 0).min().unwrap_or(0))
+/// What a message of the client leads to.
+enum NextStep<'a> {
+    /// The message has a password that only the LDAP directory can check.
+    AskDirectory { directory: &'a Directory, user: String, password: String },
+    /// The exchange has handled the message.
+    Handled(Step),
+}
+
+/// Returns the user of a login, and the length of its session in ms; 0 if it does not end.
+///
+/// The session ends after `reauth_max_ms`, if that is positive, or when the credentials expire.
+fn principal_and_session_ms(
+    identity: &Identity,
+    reauth_max_ms: i64,
+    now_ms: Millis,
+) -> (Principal, i64) {
+    let principal = Principal::of(&identity.principal)
+        .in_groups(identity.groups.clone())
+        .by_token(identity.by_token.is_some());
+    let expires_in_ms = identity.expires_at_ms.map_or(0, |expires_at| (expires_at - now_ms).max(1));
+    let session_ms =
+        [reauth_max_ms, expires_in_ms].into_iter().filter(|ms| *ms > 0).min().unwrap_or(0);
+    (principal, session_ms)
 }
 
 impl Authentication {
@@ -163,9 +182,9 @@ impl Authentication {
             return None;
         }
         let mut current = self.current.lock();
-        if !current.membership.as_ref().is_some_and(|known| known.is_for(&image.acls)) {
-            let who = self.principal().clone().in_groups(current.groups.clone());
-            current.membership = authorizer.membership(image, &who, host).map(Arc::new);
+        if !current.membership.as_ref().is_some_and(|cached| cached.is_for(&image.acls)) {
+            let principal = self.principal().clone().in_groups(current.groups.clone());
+            current.membership = authorizer.membership(image, &principal, host).map(Arc::new);
         }
         current.membership.clone()
     }
@@ -186,7 +205,8 @@ impl Authentication {
         self.logins(|logins| logins.frame_bytes_max)
     }
 
-    /// Whether a request that arrived at `now` is accepted.
+    /// Whether a request of `api` that arrived at `now` is accepted. Before the login, during a
+    /// second login and after the session's end, only the requests that a login needs are.
     pub(super) fn admits(&self, api: ApiKey, now: Instant) -> bool {
         if self.lease.get().is_some_and(Lease::is_over) {
             return false;
@@ -195,6 +215,7 @@ impl Authentication {
         if open_ms == ENDLESS {
             return true;
         }
+
         let is_open = self.is_open(now);
         match api {
             // During a SASL exchange, its handler refuses it and closes the connection.
@@ -212,7 +233,7 @@ impl Authentication {
         open_ms == ENDLESS || age < u128::from(open_ms)
     }
 
-    /// `connection.failed.authentication.delay.ms`.
+    /// How long a failed login waits for its response: `connection.failed.authentication.delay.ms`.
     pub(super) fn failure_delay(&self) -> Option<Duration> {
         self.logins(|logins| logins.failure_delay)
     }
@@ -231,6 +252,7 @@ impl Authentication {
             })
     }
 
+    /// Reads from the listener's current SASL settings. Returns `None` on a listener without SASL.
     fn logins<T>(&self, read: impl FnOnce(&Logins) -> T) -> Option<T> {
         let security = self.login.as_ref()?.security.load();
         security.logins.as_ref().map(read)
@@ -244,14 +266,15 @@ impl Authentication {
         self.logins(names).unwrap_or_default()
     }
 
-    /// Begins a SASL exchange.
+    /// Begins a SASL exchange with the mechanism `name`. `framed` tells whether its messages come
+    /// in SaslAuthenticate requests. A second login must use the mechanism of the first.
     ///
     /// # Errors
     /// `UNSUPPORTED_SASL_MECHANISM`; `ILLEGAL_SASL_STATE` if no login is expected now.
     pub(super) fn begin(&self, name: &str, framed: bool, now: Instant) -> Result<(), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
         let mut stage = login.stage.lock();
-        let (before, again_at) = match *stage {
+        let (previous, again_at) = match *stage {
             Stage::Waiting => (None, now),
             // A session without an end needs no second login.
             Stage::Done { mechanism, again_at }
@@ -261,13 +284,17 @@ impl Authentication {
             }
             _ => return Err(ErrorCode::IllegalSaslState),
         };
+
         let mechanism = Mechanism::from_name(name).ok_or(ErrorCode::UnsupportedSaslMechanism)?;
-        if before.is_some_and(|before| before != mechanism) {
+        if previous.is_some_and(|previous| previous != mechanism) {
             return Err(ErrorCode::IllegalSaslState);
         }
-        let exchange = self.logins(|logins| logins.server.begin(mechanism)).flatten();
-        let exchange = exchange.ok_or(ErrorCode::UnsupportedSaslMechanism)?;
-        let exchange = if before.is_some() { exchange.again() } else { exchange };
+
+        let exchange = self
+            .logins(|logins| logins.server.begin(mechanism))
+            .flatten()
+            .ok_or(ErrorCode::UnsupportedSaslMechanism)?;
+        let exchange = if previous.is_some() { exchange.again() } else { exchange };
         *stage = Stage::Running { mechanism, exchange, framed, again_at };
         Ok(())
     }
@@ -287,7 +314,9 @@ impl Authentication {
         exchange.key_wait(message)
     }
 
-    /// Gives a message of the client to the exchange, and asks the directory where the listener has one.
+    /// Passes a message of the client to the running exchange, or to the LDAP directory if that has
+    /// to check the password. If the message completes the login, the connection is opened to all
+    /// requests.
     ///
     /// # Errors
     /// `ILLEGAL_SASL_STATE` if no exchange is under way.
@@ -299,40 +328,51 @@ impl Authentication {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
         let security = login.security.load_full();
         let now = Instant::now();
+
+        // The lock is released before the directory is asked.
         let (mechanism, again_at, next) = {
             let mut stage = login.stage.lock();
             let Stage::Running { mechanism, exchange, again_at, .. } = &mut *stage else {
                 return Err(ErrorCode::IllegalSaslState);
             };
-            let asked = security
-                .password_directory()
-                .and_then(|it| Some((it, exchange.for_directory(message)?)));
-            (
-                *mechanism,
-                *again_at,
-                asked.ok_or_else(|| exchange.step(message, users, users.now_ms)),
-            )
+            let next = if let Some(directory) = security.password_directory()
+                && let Some((user, password)) = exchange.for_directory(message)
+            {
+                NextStep::AskDirectory { directory, user, password }
+            } else {
+                NextStep::Handled(exchange.step(message, users, users.now_ms))
+            };
+            (*mechanism, *again_at, next)
         };
-        let is_listed = next.is_ok();
+
+        let is_from_directory = matches!(next, NextStep::AskDirectory { .. });
         let proved = match next {
-            Ok((directory, (user, password))) => Box::pin(directory.log_in(&user, &password))
-                .await
-                .map(|identity| (Vec::new(), identity)),
-            Err(Step::Challenge(message)) => return Ok((mechanism, Progress::Continue(message))),
-            Err(Step::Failed(failure)) => Err(failure),
-            Err(Step::Done { message, identity }) => Ok((message, identity)),
+            NextStep::AskDirectory { directory, user, password } => {
+                Box::pin(directory.log_in(&user, &password))
+                    .await
+                    .map(|identity| (Vec::new(), identity))
+            }
+            NextStep::Handled(Step::Challenge(message)) => {
+                return Ok((mechanism, Progress::Continue(message)));
+            }
+            NextStep::Handled(Step::Failed(failure)) => Err(failure),
+            NextStep::Handled(Step::Done { message, identity }) => Ok((message, identity)),
         };
+
+        // The exchange is over. A proven user may still be refused: by the directory, which is
+        // asked for its groups, or because it is not the user of the first login.
         let admitting = async {
             let (message, identity) = proved?;
             let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
             let (principal, session_ms) =
-                session_of(&identity, reauth_max_ms.unwrap_or(0), users.now_ms);
-            let member = security.member(principal, is_listed).await?;
+                principal_and_session_ms(&identity, reauth_max_ms.unwrap_or(0), users.now_ms);
+            let member = security.member(principal, is_from_directory).await?;
             self.admit(member.principal, session_ms, now)?;
             self.hold(member.lease);
             Ok::<_, Failure>(Progress::Done { message, session_ms })
         };
         let progress = admitting.await.unwrap_or_else(Progress::Failed);
+
         *login.stage.lock() = match progress {
             Progress::Done { .. } => Stage::Done { mechanism, again_at },
             _ => Stage::Failed,
@@ -340,7 +380,7 @@ impl Authentication {
         Ok((mechanism, progress))
     }
 
-    /// Makes the connection end with the directory's answer about its user.
+    /// Makes the connection end when the directory's answer about its user is no longer valid.
     pub(crate) fn hold(&self, lease: Option<Lease>) {
         if let Some(lease) = lease {
             // A later login gets the same lease, or else this one has ended.
@@ -348,23 +388,24 @@ impl Authentication {
         }
     }
 
-    /// Waits until that answer no longer counts. A fetch may wait for records for as long as its client likes, so a
-    /// check at the next request is not enough.
+    /// Waits until the directory's answer about the user is no longer valid. A fetch may wait for
+    /// records for as long as its client likes, so a check at the next request is not enough.
     pub(crate) async fn until_lease_is_over(&self) {
         while !self.lease.get().is_some_and(Lease::is_over) {
             tokio::time::sleep(LEASE_INTERVAL).await;
         }
     }
 
-    /// Accepts requests of `principal` for `session_ms`; 0 means for ever.
+    /// Accepts requests of `principal` for `session_ms` from `now` on; 0 means for ever. Fails if
+    /// the connection has logged in as another user before.
     fn admit(&self, principal: Principal, session_ms: i64, now: Instant) -> Result<(), Failure> {
-        let known = self.principal.get_or_init(|| principal.clone());
-        if *known != principal {
+        let first = self.principal.get_or_init(|| principal.clone());
+        if *first != principal {
             return Err(Failure {
                 told: format!(
                     "Cannot change principals during re-authentication from {}.{}: {}.{}",
-                    known.kind(),
-                    known.name(),
+                    first.kind(),
+                    first.name(),
                     principal.kind(),
                     principal.name()
                 ),
@@ -372,6 +413,7 @@ impl Authentication {
                 is_temporary: false,
             });
         }
+
         *self.current.lock() = Current { groups: principal.groups().clone(), ..Current::default() };
         let age = u64::try_from(now.saturating_duration_since(self.since).as_millis());
         let open_ms = match u64::try_from(session_ms) {

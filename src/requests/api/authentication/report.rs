@@ -19,6 +19,8 @@ pub(in crate::api) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
+    /// Reports the attempt, which has authenticated a principal or has failed. A temporary failure
+    /// is not counted as a failed login in the metrics.
     pub(in crate::api) fn report(&self, context: &Context, outcome: Result<&Principal, &Failure>) {
         let Self { listener, peer, host, mechanism } = *self;
         match outcome {
@@ -36,10 +38,12 @@ impl Attempt<'_> {
                 }
             }
         }
+
         let is_allowed = outcome.is_ok();
-        let Some(audit) = context.audit.as_ref().filter(|audit| audit.wants(is_allowed, "")) else {
+        let Some(audit) = &context.audit else { return };
+        if !audit.wants(is_allowed, "") {
             return;
-        };
+        }
         audit.record(Event {
             timestamp: context.clock.now(),
             node: context.node_id,
@@ -50,7 +54,9 @@ impl Attempt<'_> {
             listener: listener.to_string(),
             request: mechanism.to_owned(),
             reason: outcome.err().map(|failure| failure.logged.clone()).unwrap_or_default(),
-            groups: outcome.map(|it| it.groups().principals().join(", ")).unwrap_or_default(),
+            groups: outcome
+                .map(|principal| principal.groups().principals().join(", "))
+                .unwrap_or_default(),
             ..Event::default()
         });
     }

@@ -35,7 +35,7 @@
 //!
 //! # Slots
 //!
-//! The slots are divided among `shards`, and what follows holds within each.
+//! The slots are divided among `shards`, and the following rules hold within each shard.
 //!
 //! As in Kafka's FetchSessionCache, any request for partitions gets a free slot. When all are taken, a new session can
 //! replace one that was not used for `eviction_ms`, or one that is older than that and has a lower priority: a
@@ -55,7 +55,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::task::AbortHandle;
 
-use self::session::{OVERHEAD, Remembered, Session, next_epoch};
+use self::session::{OVERHEAD, Session, SessionPartition, next_epoch};
 pub use self::shards::FetchSessions;
 use vltava_log::news::{Level, News, Slot, Subscription};
 use vltava_protocol::error::ErrorCode;
@@ -96,6 +96,7 @@ pub(crate) struct Wanted {
     pub(crate) leader_epoch: LeaderEpoch,
     /// The epoch of the reader's last record; −1 if the request has none, and then the logs are not compared.
     pub(crate) last_fetched_epoch: LeaderEpoch,
+    /// The start of a follower's log; −1 from a consumer.
     pub(crate) log_start_offset: Offset,
 }
 
@@ -111,7 +112,7 @@ pub(crate) struct Outcome {
     pub(crate) is_known: bool,
     /// Whether another read would find nothing new until the partition sends a change notification.
     pub(crate) is_quiet: bool,
-    /// In a stream: the position from which the next request reads.
+    /// In a stream of fetches: the position from which the next request reads.
     pub(crate) sent: Option<Sent>,
 }
 
@@ -170,6 +171,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The plan of a request that names all its partitions.
     fn full(named: Vec<Wanted>, connection: &Arc<()>, kind: Kind) -> Self {
         let wanted = distinct(named);
         let connection = Arc::downgrade(connection);
@@ -199,6 +201,7 @@ impl Plan {
     }
 }
 
+/// What a request does with sessions.
 #[derive(Debug, PartialEq)]
 enum Kind {
     /// The response includes every partition, and nothing is remembered.
@@ -218,6 +221,7 @@ enum Kind {
 pub(crate) struct SessionRequest {
     pub(crate) id: i32,
     pub(crate) epoch: i32,
+    /// Whether topics are named by id, as from version 13 on.
     pub(crate) uses_ids: bool,
     /// Whether the request is a follower's. Its session has priority over a consumer's.
     pub(crate) from_follower: bool,
@@ -231,7 +235,7 @@ pub(crate) struct SessionRequest {
 }
 
 impl SessionRequest {
-    /// The kind of a request that names all its partitions.
+    /// The kind of the request if it names all its partitions, or `None` if it is incremental.
     const fn kind_of_full(&self) -> Option<Kind> {
         match self.epoch {
             FINAL_EPOCH => Some(Kind::Sessionless),
@@ -249,11 +253,12 @@ impl SessionRequest {
 /// A part of a node's sessions.
 #[derive(Debug)]
 struct Shard {
-    /// The shard's index and the number of shards. Its ids leave the first when they are divided by the second.
+    /// The shard's index, and the number of shards. Each session id modulo that number is the
+    /// index.
     place: (i32, i32),
     /// The sessions by id. Never more than `slots`.
     sessions: HashMap<i32, Session>,
-    /// The maximal number of sessions.
+    /// The most sessions that the shard may have.
     slots: usize,
     /// How long an unused session is protected, in ms.
     eviction_ms: Millis,
@@ -297,7 +302,9 @@ impl Shard {
         self.weight.load(Ordering::Relaxed)
     }
 
-    /// Turns a request into a plan. `connection` lives as long as the request's connection.
+    /// Turns a request into a plan. For an incremental request, first applies the changed
+    /// `partitions` and the `forgotten` ones to its session. `connection` lives as long as the
+    /// request's connection.
     ///
     /// # Errors
     /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
@@ -313,12 +320,16 @@ impl Shard {
             self.remove(request.id);
             return Ok(Plan::full(partitions, connection, kind));
         }
+
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        // A stream has moved the session's positions past records that this request's sender may
+        // lack.
         if session.is_ahead && !request.is_ahead {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         if session.connection.as_ptr() != Arc::as_ptr(connection) {
+            // The session moves to another connection only after its own has closed.
             if session.connection.strong_count() > 0 {
                 return Err(ErrorCode::FetchSessionIdNotFound);
             }
@@ -330,19 +341,23 @@ impl Shard {
         if session.epoch != request.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        let before = session.weight;
+
+        let weight_before = session.weight;
         session.change(partitions.drain(..), forgotten);
-        // The plan takes this memory, and may wait for long.
+        // The plan reuses this vector, and may wait for long, so it must not keep more memory than
+        // it needs.
         partitions.shrink_to(session.len());
-        let after = session.weight;
-        if after != before {
-            self.weight.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        let weight_after = session.weight;
+        if weight_after != weight_before {
+            // The wrapping sum also subtracts, if the session has shrunk.
+            self.weight.fetch_add(weight_after.wrapping_sub(weight_before), Ordering::Relaxed);
         }
-        if after > before && self.weight.load(Ordering::Relaxed) > self.weight_max {
+        if weight_after > weight_before && self.weight.load(Ordering::Relaxed) > self.weight_max {
             // A client that repeats its first request gets a response without a session.
             self.remove(request.id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
+
         session.epoch = next_epoch(session.epoch);
         let mut plan = Plan {
             wanted: partitions,
@@ -357,25 +372,29 @@ impl Shard {
         Ok(plan)
     }
 
-    /// The session of a plan, unless it has ended, or another request has changed it.
-    fn session_of(&mut self, plan: &Plan) -> Option<&mut Session> {
+    /// The session of a plan, unless it has ended, or a later request has changed it.
+    fn current_session(&mut self, plan: &Plan) -> Option<&mut Session> {
         let Kind::Incremental { id, next_epoch } = plan.kind else { return None };
         self.sessions.get_mut(&id).filter(|session| session.epoch == next_epoch)
     }
 
     /// Collects the change notifications for a waiting request, and adds their partitions to its plan.
     fn extend(&mut self, plan: &mut Plan, now: Millis) {
-        match self.session_of(plan) {
+        match self.current_session(plan) {
             Some(session) => session.extend(plan, now),
             None => plan.news.take(Level::Routine, drop),
         }
     }
 
+    /// Makes the next request of each session read all its partitions.
     fn review_all(&mut self) {
-        self.sessions.values_mut().for_each(|session| session.is_outdated = true);
+        for session in self.sessions.values_mut() {
+            session.is_outdated = true;
+        }
     }
 
-    /// The partitions of the plan that the response includes, and the session id. `outcomes` are in the plan's order.
+    /// Records the `outcomes` of a plan's partitions, which are in the plan's order. Returns the
+    /// session id for the response, and for each partition whether the response includes it.
     fn finish(
         &mut self,
         plan: &mut Plan,
@@ -386,7 +405,7 @@ impl Shard {
         match plan.kind {
             Kind::Sessionless => (INVALID_SESSION_ID, vec![true; outcomes.len()]),
             Kind::New => (self.remember(plan, request, outcomes, now), vec![true; outcomes.len()]),
-            Kind::Incremental { id, .. } => match self.session_of(plan) {
+            Kind::Incremental { id, .. } => match self.current_session(plan) {
                 Some(session) => (id, session.update(plan, outcomes)),
                 // The session is gone or has changed, so this response is not recorded in it.
                 None => (id, outcomes.iter().map(|outcome| outcome.is_known).collect()),
@@ -399,7 +418,7 @@ impl Shard {
         self.sessions.len()
     }
 
-    /// Stores a new session if there is a slot for it. Returns its id, or 0.
+    /// Stores a new session, if there is a slot and memory for it. Returns its id, or 0.
     fn remember(
         &mut self,
         plan: &mut Plan,
@@ -411,28 +430,40 @@ impl Shard {
         {
             return INVALID_SESSION_ID;
         }
+
         let weight: usize = plan.wanted.iter().map(Wanted::weight).sum();
-        self.remove_dead(self.weight() + weight > self.weight_max, now);
-        let id = loop {
-            let (index, count) = self.place;
-            let id = ((self.random)() / count * count).saturating_add(index);
-            if id > INVALID_SESSION_ID && id % count == index && !self.sessions.contains_key(&id) {
-                break id;
-            }
-        };
+        let is_short_of_memory = self.weight() + weight > self.weight_max;
+        self.remove_dead(is_short_of_memory, now);
+        let id = self.draw_id();
         if self.weight() + weight > self.weight_max {
             return INVALID_SESSION_ID;
         }
+
         self.weight.fetch_add(weight, Ordering::Relaxed);
         self.sessions.insert(id, Session::new(request, plan, outcomes, now));
         id
     }
 
-    /// Frees the memory of sessions that no client will close: a client that abandons its first request never learns
-    /// the session id.
-    fn remove_dead(&mut self, is_short: bool, now: Millis) {
+    /// Draws an unused session id that belongs to this shard.
+    fn draw_id(&self) -> i32 {
+        let (index, count) = self.place;
+        loop {
+            let id = ((self.random)() / count * count).saturating_add(index);
+            if id > INVALID_SESSION_ID && id % count == index && !self.sessions.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+
+    /// Removes sessions that no client will close: a client that abandons its first request never
+    /// learns the session id.
+    ///
+    /// A follower never returns to a session whose connection has closed, but a consumer may. So a
+    /// consumer's session goes only if memory is short, and then the sessions that have long been
+    /// unused go too.
+    fn remove_dead(&mut self, is_short_of_memory: bool, now: Millis) {
         self.sessions.retain(|_, session| {
-            let is_dead = if is_short {
+            let is_dead = if is_short_of_memory {
                 session.is_abandoned() || now - session.last_used > self.eviction_ms
             } else {
                 session.is_abandoned() && session.privileged
@@ -444,29 +475,35 @@ impl Shard {
         });
     }
 
+    /// Removes a session, and returns whether it existed.
     fn remove(&mut self, id: i32) -> bool {
         let removed = self.sessions.remove(&id);
-        self.weight.fetch_sub(removed.as_ref().map_or(0, |it| it.weight), Ordering::Relaxed);
+        self.weight
+            .fetch_sub(removed.as_ref().map_or(0, |session| session.weight), Ordering::Relaxed);
         removed.is_some()
     }
 
-    /// Whether there is a slot for a session of `size` partitions. Another session may be removed for it.
+    /// Whether there is a slot for a session of `size` partitions, which is `privileged` if it is a
+    /// follower's. Another session may be evicted for it.
     fn make_room(&mut self, privileged: bool, size: usize, now: Millis) -> bool {
         if self.sessions.len() < self.slots {
             return true;
         }
-        let stale = |session: &Session| now - session.last_used > self.eviction_ms;
-        let smaller = |session: &Session| {
-            now - session.created > self.eviction_ms
-                && ((privileged && !session.privileged)
-                    || (privileged == session.privileged && session.len() < size))
+
+        let is_stale = |session: &Session| now - session.last_used > self.eviction_ms;
+        let is_outranked = |session: &Session| {
+            let is_protected = now - session.created <= self.eviction_ms;
+            let has_lower_priority =
+                if privileged == session.privileged { session.len() < size } else { privileged };
+            !is_protected && has_lower_priority
         };
         let victim = self
             .sessions
             .iter()
-            .filter(|(_, session)| stale(session) || smaller(session))
+            .filter(|(_, session)| is_stale(session) || is_outranked(session))
             .min_by_key(|(_, session)| (session.last_used, session.len()))
             .map(|(id, _)| *id);
+
         let has_room = victim.is_some_and(|id| self.remove(id));
         self.evictions += u64::from(has_room);
         has_room
@@ -479,6 +516,7 @@ fn distinct(named: Vec<Wanted>) -> Vec<Wanted> {
     if named.len() < 2 {
         return named;
     }
+
     let mut places = HashMap::with_capacity(named.len());
     let mut distinct: Vec<Wanted> = Vec::with_capacity(named.len());
     for wanted in named {
@@ -499,7 +537,7 @@ impl Wanted {
             TopicRef::Id(_) => 0,
             TopicRef::Name(name) => name.len(),
         };
-        size_of::<Remembered>() + OVERHEAD + name
+        size_of::<SessionPartition>() + OVERHEAD + name
     }
 
     /// Whether the reader is a follower that names its last epoch, to truncate on fetch (KIP-595).

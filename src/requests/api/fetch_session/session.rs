@@ -8,12 +8,12 @@ use super::{INITIAL_EPOCH, Interest, Outcome, Plan, SessionRequest, TopicRef, Wa
 use vltava_log::news::{Level, News, Slot};
 use vltava_protocol::types::{Millis, Offset, PartitionId};
 
-/// The memory of a partition beside [`Remembered`], in bytes: its key, and its subscription.
+/// The memory of a partition beside [`SessionPartition`], in bytes: its key, and its subscription.
 pub(super) const OVERHEAD: usize = 128;
 
-/// A partition of a session, with the state in the last response.
+/// A partition of a session, with the state that the client has last been told.
 #[derive(Debug)]
-pub(super) struct Remembered {
+pub(super) struct SessionPartition {
     wanted: Wanted,
     high_watermark: Offset,
     log_start_offset: Offset,
@@ -52,17 +52,21 @@ pub(super) struct Session {
     pub(super) is_ahead: bool,
     pub(super) news: Arc<News>,
     /// The partitions by slot; none for a forgotten partition. At most half of the slots are empty.
-    partitions: Vec<Option<Remembered>>,
+    partitions: Vec<Option<SessionPartition>>,
+    /// The empty slots of `partitions`.
     free: Vec<Slot>,
+    /// The slot of each partition.
     slots: HashMap<(TopicRef, PartitionId), Slot>,
     /// The partitions that the next request will read, or that the current one is reading.
     due: Vec<Slot>,
+    /// The highest `turn` that a partition has got.
     next_turn: u64,
     /// When a request last collected the routine change notifications.
     took_routine: Millis,
-    /// The periodic re-check of idle partitions: its next slot, and the fraction of a partition carried over to the
-    /// next request.
-    review: (usize, f64),
+    /// The slot at which the periodic re-check of idle partitions goes on.
+    next_review: usize,
+    /// The fraction of a partition's re-check that is carried over to the next request.
+    review_remainder: f64,
 }
 
 impl Session {
@@ -91,9 +95,13 @@ impl Session {
             due: Vec::new(),
             next_turn: 0,
             took_routine: now,
-            review: (0, 0.0),
+            next_review: 0,
+            review_remainder: 0.0,
         };
-        plan.wanted.iter().for_each(|wanted| session.add(wanted.clone()));
+
+        for wanted in &plan.wanted {
+            session.add(wanted.clone());
+        }
         session.update(plan, outcomes);
         session
     }
@@ -107,10 +115,11 @@ impl Session {
         self.connection.strong_count() == 0 && self.first_connection.strong_count() == 0
     }
 
-    fn get(&mut self, slot: Slot) -> Option<&mut Remembered> {
+    fn get(&mut self, slot: Slot) -> Option<&mut SessionPartition> {
         self.partitions.get_mut(slot as usize)?.as_mut()
     }
 
+    /// Adds a partition at the end of the reading order, and marks it as due.
     fn add(&mut self, wanted: Wanted) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.partitions.push(None);
@@ -120,7 +129,7 @@ impl Session {
         self.weight += wanted.weight();
         self.slots.insert((wanted.topic.clone(), wanted.partition), slot);
         self.next_turn += 1;
-        self.partitions[slot as usize] = Some(Remembered {
+        self.partitions[slot as usize] = Some(SessionPartition {
             wanted,
             high_watermark: -1,
             log_start_offset: -1,
@@ -129,12 +138,15 @@ impl Session {
             is_due: false,
             interest: Interest::default(),
         });
-        self.mark(slot);
+        self.mark_due(slot);
     }
 
     /// Marks a partition as due to be read.
-    fn mark(&mut self, slot: Slot) {
-        if self.get(slot).is_some_and(|known| !std::mem::replace(&mut known.is_due, true)) {
+    fn mark_due(&mut self, slot: Slot) {
+        if let Some(partition) = self.get(slot)
+            && !partition.is_due
+        {
+            partition.is_due = true;
             self.due.push(slot);
         }
     }
@@ -150,19 +162,21 @@ impl Session {
                 self.add(wanted);
                 continue;
             };
-            self.mark(slot);
-            if let Some(known) = self.get(slot) {
-                known.wanted = wanted;
+            self.mark_due(slot);
+            if let Some(partition) = self.get(slot) {
+                partition.wanted = wanted;
             }
         }
+
         for slot in forgotten.iter().filter_map(|key| self.slots.remove(key)) {
-            let known = self.partitions[slot as usize].take();
-            self.weight -= known.map_or(0, |known| known.wanted.weight());
+            let partition = self.partitions[slot as usize].take();
+            self.weight -= partition.map_or(0, |partition| partition.wanted.weight());
             self.free.push(slot);
         }
         if !forgotten.is_empty() {
             self.due.retain(|slot| self.partitions[*slot as usize].is_some());
         }
+
         if self.free.len() > self.len() {
             self.compact();
         }
@@ -172,88 +186,108 @@ impl Session {
     fn compact(&mut self) {
         self.partitions.retain(Option::is_some);
         self.partitions.shrink_to_fit();
-        (self.slots, self.free, self.due) = Default::default();
+        self.slots = HashMap::new();
+        self.free = Vec::new();
+        self.due = Vec::new();
         self.news = Arc::default();
         self.is_outdated = true;
-        for (slot, known) in (0..).zip(self.partitions.iter_mut().flatten()) {
-            known.is_due = false;
-            known.interest = Interest::default();
-            self.slots.insert((known.wanted.topic.clone(), known.wanted.partition), slot);
+        for (slot, partition) in (0..).zip(self.partitions.iter_mut().flatten()) {
+            partition.is_due = false;
+            partition.interest = Interest::default();
+            self.slots.insert((partition.wanted.topic.clone(), partition.wanted.partition), slot);
         }
     }
 
     /// Begins a request: puts the partitions that are due to be read into its plan.
+    ///
+    /// Idle partitions are re-checked in a circle. Each request takes as many as it owes for the
+    /// time since the last request, so that each partition is read about once in `review_ms`.
     pub(super) fn begin(&mut self, request: SessionRequest, plan: &mut Plan, now: Millis) {
         let len = self.partitions.len();
         // A large session re-checks its idle partitions at up to twice the interval, so that they cost less.
         let review_ms = (len as Millis).clamp(request.review_ms, 2 * request.review_ms);
-        let share = (now - self.last_used).max(0) as f64 / review_ms.max(1) as f64;
-        let next = self.review.0;
-        let owed = self.review.1 + share * len as f64;
-        let is_outdated =
+        let elapsed_share = (now - self.last_used).max(0) as f64 / review_ms.max(1) as f64;
+        let owed = self.review_remainder + elapsed_share * len as f64;
+        let must_read_all =
             std::mem::take(&mut self.is_outdated) || !request.reads_like(&self.request);
-        let count = if is_outdated { len } else { len.min(owed as usize) };
-        (next..next + count).for_each(|at| self.mark((at % len) as Slot));
-        self.review = ((next + count) % len.max(1), owed.fract());
+        let count = if must_read_all { len } else { len.min(owed as usize) };
+
+        let first = self.next_review;
+        for index in first..first + count {
+            self.mark_due((index % len) as Slot);
+        }
+        self.next_review = (first + count) % len.max(1);
+        self.review_remainder = owed.fract();
+
         self.request = request;
         self.last_used = now;
         self.extend(plan, now);
     }
 
-    /// Adds the partitions with a change notification to a plan, unless they are in it already.
+    /// Marks the partitions with a change notification as due, and adds all due partitions to
+    /// `plan` that are not in it yet. Routine notifications are collected only once in
+    /// `routine_ms`.
     pub(super) fn extend(&mut self, plan: &mut Plan, now: Millis) {
         if now - self.took_routine >= self.request.routine_ms {
             plan.level = Level::Routine;
             self.took_routine = now;
         }
-        plan.news.take(plan.level, |slot| self.mark(slot));
+        plan.news.take(plan.level, |slot| self.mark_due(slot));
+
+        // The plan has the first partitions of `due`, in the same order.
         let Some(more) = self.due.get_mut(plan.wanted.len()..) else { return };
         more.sort_unstable_by_key(|slot| {
-            self.partitions[*slot as usize].as_ref().map(|it| it.turn)
+            self.partitions[*slot as usize].as_ref().map(|partition| partition.turn)
         });
         plan.wanted.reserve(more.len());
         plan.interests.reserve(more.len());
         for &slot in &*more {
-            if let Some(known) = &mut self.partitions[slot as usize] {
-                plan.wanted.push(known.wanted.clone());
-                plan.interests.push((slot, std::mem::take(&mut known.interest)));
+            if let Some(partition) = &mut self.partitions[slot as usize] {
+                plan.wanted.push(partition.wanted.clone());
+                plan.interests.push((slot, std::mem::take(&mut partition.interest)));
             }
         }
     }
 
-    /// Returns which partitions of the plan have changed, and remembers their new state.
+    /// Remembers the `outcomes` of the plan's partitions, and takes their subscriptions back.
+    /// Returns for each partition whether the response must include it.
     pub(super) fn update(&mut self, plan: &mut Plan, outcomes: &[Outcome]) -> Vec<bool> {
         debug_assert_eq!(
             self.due.len(),
             outcomes.len(),
             "the plan does not belong to this session epoch"
         );
+
         self.due.clear();
         let mut included = Vec::with_capacity(outcomes.len());
         for ((slot, interest), outcome) in plan.interests.drain(..).zip(outcomes) {
-            let Some(known) = &mut self.partitions[slot as usize] else { continue };
+            let Some(partition) = &mut self.partitions[slot as usize] else { continue };
             // A change notification that came after the partition's last read may have been dequeued already.
-            known.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
-            self.due.extend(known.is_due.then_some(slot));
-            known.interest = interest;
+            partition.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
+            if partition.is_due {
+                self.due.push(slot);
+            }
+            partition.interest = interest;
+
             if let Some(sent) = outcome.sent {
-                known.wanted.fetch_offset = sent.end;
-                known.wanted.last_fetched_epoch = sent.epoch;
+                partition.wanted.fetch_offset = sent.end;
+                partition.wanted.last_fetched_epoch = sent.epoch;
                 self.is_ahead = true;
             }
             if outcome.records_bytes > 0 {
                 self.next_turn += 1;
-                known.turn = self.next_turn;
+                partition.turn = self.next_turn;
             }
-            included.push(outcome.is_known && known.tell(outcome));
+            included.push(outcome.is_known && partition.record_outcome(outcome));
         }
         included
     }
 }
 
-impl Remembered {
-    /// Records the partition's state as sent in a response. True if it differs from the state that the client knows.
-    fn tell(&mut self, outcome: &Outcome) -> bool {
+impl SessionPartition {
+    /// Records the partition's state as sent in a response. Returns whether the client has to be
+    /// told.
+    fn record_outcome(&mut self, outcome: &Outcome) -> bool {
         let changed = outcome.records_bytes > 0
             || outcome.error
             || self.error

@@ -16,14 +16,14 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, PartitionId};
 
 const SHARDS_MAX: usize = 64;
-/// The least slots of a shard, so that a new session has a choice of old ones to replace.
+/// The fewest slots of a shard, so that a new session has a choice of old ones to replace.
 const SLOTS_MIN: usize = 32;
 
 /// All sessions of a node.
 #[derive(Debug)]
 pub struct FetchSessions {
     shards: Box<[Mutex<Shard>]>,
-    /// Counts the requests without a session.
+    /// Counts the requests without a session, to give them to the shards in turn.
     turn: AtomicUsize,
 }
 
@@ -65,7 +65,9 @@ impl FetchSessions {
 
     /// Makes each session read all its partitions again, because permissions have changed.
     pub fn review_all(&self) {
-        self.shards.iter().for_each(|shard| shard.lock().review_all());
+        for shard in &self.shards {
+            shard.lock().review_all();
+        }
     }
 
     /// Whether a session exists.

@@ -27,7 +27,7 @@ fn wanted(partition: PartitionId, fetch_offset: Offset) -> Wanted {
 #[test]
 fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
     let mut sessions = Shard::new(1_000, 120_000, next_id);
-    sessions.weight_max = 25 * (size_of::<Remembered>() + OVERHEAD + 1_000);
+    sessions.weight_max = 25 * (size_of::<SessionPartition>() + OVERHEAD + 1_000);
     let long = |n: usize| Wanted {
         topic: TopicRef::Name(format!("{n:01000}").into()),
         ..wanted(n as PartitionId, 0)

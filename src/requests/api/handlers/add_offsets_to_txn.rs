@@ -22,13 +22,16 @@ pub(crate) async fn handle(call: Call, request: AddOffsetsToTxnRequest) -> AddOf
     AddOffsetsToTxnResponse { error_code, ..Default::default() }
 }
 
+/// Adds the group's partition of `__consumer_offsets` to the transaction.
 async fn add(call: &Call, request: AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     call.check(&permissions::ADD_OFFSETS, &request.transactional_id).await?;
     call.check(&permissions::ADD_OFFSETS_GROUP, &request.group_id).await?;
+
     let Some(topic) = ensure_topic(call, OFFSETS_TOPIC).await else {
         return Err(ErrorCode::CoordinatorNotAvailable);
     };
     let partition = partition_for(&request.group_id, topic.partitions.len());
+
     let reply = ask(call, &request.transactional_id, |_| TransactionRequest::AddPartitions {
         transactional_id: request.transactional_id.clone(),
         producer_id: request.producer_id,

@@ -38,6 +38,7 @@ const BROKER_ADDS: i16 = 2;
 /// How long the response to a broker waits for one transaction.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
+/// Answers a client's request for its own transaction, or a broker's request for several.
 pub(crate) async fn handle(
     call: Call,
     request: AddPartitionsToTxnRequest,
@@ -53,6 +54,7 @@ pub(crate) async fn handle(
         let results_by_topic_v3_and_below = add(&call, transaction).await;
         return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
     }
+
     if let Err(code) = call.check_cluster(&permissions::ADD_PARTITIONS_AS_BROKER).await {
         return AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() };
     }
@@ -60,14 +62,14 @@ pub(crate) async fn handle(
     let mut transactions = request.transactions.into_iter().peekable();
     while transactions.peek().is_some() {
         // Handle the transactions concurrently, because each waits until its record is committed.
-        let some = transactions.by_ref().take(TOGETHER_MAX);
-        let results = together(some.map(|transaction| result_of(&call, transaction))).await;
+        let chunk = transactions.by_ref().take(TOGETHER_MAX);
+        let results = together(chunk.map(|transaction| add_for_broker(&call, transaction))).await;
         response.results_by_transaction.extend(results);
     }
     response
 }
 
-async fn result_of(
+async fn add_for_broker(
     call: &Call,
     transaction: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
@@ -76,7 +78,8 @@ async fn result_of(
     AddPartitionsToTxnResult { transactional_id, topic_results, ..Default::default() }
 }
 
-/// Adds partitions to one transaction, all or none.
+/// Adds partitions to one transaction, all or none, and returns the result of each partition. A
+/// broker has checked its client's permissions already.
 async fn add(
     call: &Call,
     transaction: AddPartitionsToTxnTransaction,
@@ -85,24 +88,29 @@ async fn add(
     let is_client = call.version < BROKERS_FROM;
     if is_client && let Err(code) = call.check(&permissions::ADD_PARTITIONS, transactional_id).await
     {
-        return results(named(topics).map(|one| (one, code)));
+        return results(named(topics).map(|partition| (partition, code)));
     }
-    let mut judged = judge(call, topics, is_client).await;
-    if is_client && judged.values().any(|code| *code == ErrorCode::UnknownTopicOrPartition) {
-        let note = |_| TransactionRequest::Attempted(transactional_id.clone());
-        // The client's answer is the same if the coordinator is elsewhere.
-        let _ = ask(call, transactional_id, note).await;
+
+    let mut codes = check_partitions(call, topics, is_client).await;
+    if is_client && codes.values().any(|code| *code == ErrorCode::UnknownTopicOrPartition) {
+        // Tell the coordinator of the attempt. The client's answer is the same if that fails.
+        let _ = ask(call, transactional_id, |_| {
+            TransactionRequest::Attempted(transactional_id.clone())
+        })
+        .await;
     }
-    if judged.values().any(|code| *code != ErrorCode::None) {
-        let attempted = judged.values_mut().filter(|code| **code == ErrorCode::None);
-        attempted.for_each(|code| *code = ErrorCode::OperationNotAttempted);
-        return results(judged.into_iter());
+    if codes.values().any(|code| *code != ErrorCode::None) {
+        for code in codes.values_mut() {
+            if *code == ErrorCode::None {
+                *code = ErrorCode::OperationNotAttempted;
+            }
+        }
+        return results(codes.into_iter());
     }
+
     // Copy the names only after all partitions were found: a request may name a million that do not exist.
-    let partitions: Vec<TopicPartition> = judged
-        .into_keys()
-        .map(|(topic, partition)| TopicPartition::new(topic, partition))
-        .collect();
+    let partitions: Vec<TopicPartition> =
+        codes.into_keys().map(|(topic, partition)| TopicPartition::new(topic, partition)).collect();
     let reply = ask(call, transactional_id, |_| TransactionRequest::AddPartitions {
         transactional_id: transactional_id.clone(),
         producer_id: transaction.producer_id,
@@ -111,37 +119,41 @@ async fn add(
         verify_only: transaction.verify_only,
         client_version: if is_client { 0 } else { BROKER_ADDS },
     });
-    let reply = if is_client { reply.await } else { in_time(reply).await };
+    let reply = if is_client { reply.await } else { with_time_limit(reply).await };
+
     // A deletion between the check and the decision would have missed this transaction.
-    let are_meant = is_client || topics.iter().all(|topic| is_meant(&call.context.image(), topic));
-    match reply {
-        Ok(_) if !are_meant => {
-            results(partitions.iter().map(|one| (name(one), ErrorCode::UnknownTopicOrPartition)))
-        }
+    let topics_still_exist =
+        is_client || topics.iter().all(|topic| is_same_topic(&call.context.image(), topic));
+    let common_code = match reply {
+        Ok(_) if !topics_still_exist => ErrorCode::UnknownTopicOrPartition,
         Ok(TransactionReply::AddPartitions(answers)) => {
-            let told = |code| fenced_before(2, call.version, code);
-            results(answers.iter().map(|(one, code)| (name(one), told(*code))))
+            return results(answers.iter().map(|(partition, code)| {
+                (name(partition), fenced_before(2, call.version, *code))
+            }));
         }
-        Ok(reply) => results(partitions.iter().map(|one| (name(one), reply.error()))),
-        Err(code) => results(partitions.iter().map(|one| (name(one), code))),
-    }
+        Ok(reply) => reply.error(),
+        Err(code) => code,
+    };
+    results(partitions.iter().map(|partition| (name(partition), common_code)))
 }
 
 /// The result for one of the transactions in a broker's request, with a timeout. A shard responds late if a follower
 /// does not replicate its records. That must not delay the other transactions, or the broker's next request. After a
 /// timeout the producer retries.
-async fn in_time<T>(answer: impl Future<Output = Result<T, ErrorCode>>) -> Result<T, ErrorCode> {
+async fn with_time_limit<T>(
+    answer: impl Future<Output = Result<T, ErrorCode>>,
+) -> Result<T, ErrorCode> {
     timeout(TIME_LIMIT, answer).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
 }
 
 /// Checks each partition: it must exist, and the client must be allowed to write to it.
-async fn judge<'a>(
+async fn check_partitions<'a>(
     call: &Call,
     topics: &'a [AddPartitionsToTxnTopic],
     is_client: bool,
 ) -> BTreeMap<Named<'a>, ErrorCode> {
     let image = call.context.image();
-    let mut judged = BTreeMap::new();
+    let mut codes = BTreeMap::new();
     for topic in topics {
         let may_write = !is_client
             || (!is_internal_topic(&topic.name)
@@ -150,28 +162,29 @@ async fn judge<'a>(
             let code = if !may_write {
                 permissions::ADD_PARTITIONS_TOPIC.error
             } else if image.topics.partition(&topic.name, *partition).is_none()
-                || !is_meant(&image, topic)
+                || !is_same_topic(&image, topic)
             {
                 ErrorCode::UnknownTopicOrPartition
             } else {
                 ErrorCode::None
             };
-            judged.insert((&*topic.name, *partition), code);
+            codes.insert((&*topic.name, *partition), code);
         }
     }
-    judged
+    codes
 }
 
-/// Whether this node has the topic that the sender has under that name.
-fn is_meant(image: &Image, topic: &AddPartitionsToTxnTopic) -> bool {
+/// Whether the topic that this node has under the name is the one that the sender means, and not
+/// another with the same name.
+fn is_same_topic(image: &Image, topic: &AddPartitionsToTxnTopic) -> bool {
     image.topics.id(&topic.name).is_some_and(|id| may_mean(&topic.unknown_tags, id))
 }
 
 /// A partition with its topic's name, borrowed from the request.
 type Named<'a> = (&'a str, PartitionId);
 
-fn name(one: &TopicPartition) -> Named<'_> {
-    (&one.topic, one.partition)
+fn name(partition: &TopicPartition) -> Named<'_> {
+    (&partition.topic, partition.partition)
 }
 
 fn named(topics: &[AddPartitionsToTxnTopic]) -> impl Iterator<Item = Named<'_>> {
@@ -180,6 +193,7 @@ fn named(topics: &[AddPartitionsToTxnTopic]) -> impl Iterator<Item = Named<'_>> 
         .flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, *partition)))
 }
 
+/// Groups the codes of partitions by topic, for the response.
 fn results<'a>(
     answers: impl Iterator<Item = (Named<'a>, ErrorCode)>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
@@ -191,12 +205,14 @@ fn results<'a>(
             ..Default::default()
         });
     }
-    let result = |(name, results_by_partition): (&str, _)| AddPartitionsToTxnTopicResult {
-        name: name.to_owned(),
-        results_by_partition,
-        ..Default::default()
-    };
-    by_topic.into_iter().map(result).collect()
+    by_topic
+        .into_iter()
+        .map(|(name, results_by_partition)| AddPartitionsToTxnTopicResult {
+            name: name.to_owned(),
+            results_by_partition,
+            ..Default::default()
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -206,6 +222,6 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_shard_delays_other_transactions_only_briefly() {
         let silent = std::future::pending::<Result<(), ErrorCode>>();
-        assert_eq!(in_time(silent).await, Err(ErrorCode::CoordinatorNotAvailable));
+        assert_eq!(with_time_limit(silent).await, Err(ErrorCode::CoordinatorNotAvailable));
     }
 }

@@ -24,16 +24,22 @@ pub(crate) async fn handle(
         error_message,
         ..Default::default()
     };
-    change_voters(&call, &request, asked(&call, &request).await?, answer).await
+    let change = check_request(&call, &request).await?;
+    change_voters(&call, &request, change, answer).await
 }
 
-async fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {
-    call.check_whole(&permissions::ADD_RAFT_VOTER).await?;
+/// Checks the caller's permission and the request, and returns the change that it asks for.
+async fn check_request(
+    call: &Call,
+    request: &AddRaftVoterRequest,
+) -> Result<VoterChange, ApiError> {
+    call.check_cluster_with_message(&permissions::ADD_RAFT_VOTER).await?;
     check_cluster_id(&call.context, request.cluster_id.as_deref())?;
     let invalid = |why: String| Err(ApiError::new(ErrorCode::InvalidRequest, why));
     if request.voter_id < 0 || request.voter_directory_id.is_zero() {
         return invalid("The new voter needs a node id and a directory id".to_owned());
     }
+
     let listener = call.context.config.load().controller_listener_name();
     let mut endpoints: Vec<_> = request
         .listeners
@@ -44,15 +50,17 @@ async fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange
             port: listener.port,
         })
         .collect();
-    let Some(default) = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener))
+    let Some(default) =
+        endpoints.iter().position(|endpoint| endpoint.name.eq_ignore_ascii_case(&listener))
     else {
         return invalid(format!(
             "The new voter's endpoints ({}) lack the listener {listener}",
-            endpoints.iter().map(|at| &*at.name).collect::<Vec<_>>().join(", ")
+            endpoints.iter().map(|endpoint| &*endpoint.name).collect::<Vec<_>>().join(", ")
         ));
     };
     // Controllers connect to the first endpoint.
     endpoints.swap(0, default);
+
     Ok(VoterChange::Add {
         voter: Voter {
             key: ReplicaKey::new(request.voter_id, request.voter_directory_id),

@@ -8,7 +8,7 @@ use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryDataResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, EntryDataResponse,
 };
 
 pub(crate) async fn handle(
@@ -20,14 +20,11 @@ pub(crate) async fn handle(
 }
 
 fn refused(request: AlterClientQuotasRequest, error: &ApiError) -> AlterClientQuotasResponse {
-    let entry = |entry: EntryData| EntryDataResponse {
+    let entries = request.entries.into_iter().map(|entry| EntryDataResponse {
         error_code: error.code.code(),
         error_message: Some(error.text().to_owned()),
         entity: entry.entity,
         ..Default::default()
-    };
-    AlterClientQuotasResponse {
-        entries: request.entries.into_iter().map(entry).collect(),
-        ..Default::default()
-    }
+    });
+    AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
 }

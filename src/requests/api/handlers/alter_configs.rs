@@ -20,53 +20,69 @@ use vltava_protocol::wire::messages::alter_configs::{
 };
 
 /// The permissions for settings of the cluster, of a topic, and of a group.
-const ROWS: [&permissions::Permission; 3] = [
+const PERMISSIONS: [&permissions::Permission; 3] = [
     &permissions::ALTER_CONFIGS,
     &permissions::ALTER_TOPIC_CONFIGS,
     &permissions::ALTER_GROUP_CONFIGS,
 ];
 
+/// Validates each resource on this node, and forwards those that pass to the controller.
 pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let config = config_changes::current_config(&call.context, &call.context.image());
     let resources = &request.resources;
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
-    let judged =
-        config_changes::validate_all(&call, &config, ROWS, resources, id, None, |resource| {
-            judge(&config, resource, validates_broker_settings)
-        })
-        .await;
-    let judged =
-        topic_rules::refuse_settings(&call.context, resources, judged, check_replacement_rules)
+
+    let results = config_changes::validate_all(
+        &call,
+        &config,
+        PERMISSIONS,
+        resources,
+        id,
+        None,
+        |resource| validate(&config, resource, validates_broker_settings),
+    )
+    .await;
+    let results =
+        topic_rules::refuse_settings(&call.context, resources, results, check_replacement_rules)
             .await;
-    let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
-        let policy = resource
-            .configs
-            .iter()
-            .find(|change| change.name == "cleanup.policy")
-            .and_then(|change| change.value.as_deref());
-        judgement?;
-        guards::check_controller(&call, &named(resource))?;
-        check_policy(&call.context, id(resource), policy).map(|()| None)
+    let results = resources
+        .iter()
+        .zip(results)
+        .map(|(resource, result)| {
+            result?;
+            check_protections(&call, resource)?;
+            Ok(None)
+        })
+        .collect();
+
+    let ask_controller = async |resources: Vec<AlterConfigsResource>| {
+        let changes = Vec::from_iter(resources.iter().map(guarded_change));
+        let visible_tags = guards::visible_tags(&call, &changes).await;
+        let forwarded = AlterConfigsRequest { resources, ..request.clone() };
+        Ok(forward::ask_for_settings(&call, forwarded, visible_tags, false).await?.responses)
     };
-    let judged = resources.iter().zip(judged).map(protect).collect();
-    let ask = async |resources: Vec<AlterConfigsResource>| {
-        let visible =
-            guards::visible_tags(&call, &Vec::from_iter(resources.iter().map(named))).await;
-        let passed_on = AlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask_for_settings(&call, passed_on, visible, false).await?.responses)
-    };
-    let responses = config_changes::pass_on(resources, judged, ask, refused).await;
+    let responses =
+        config_changes::forward_remaining(resources, results, ask_controller, refused).await;
     AlterConfigsResponse { responses, ..Default::default() }
 }
 
-fn named(resource: &AlterConfigsResource) -> guards::Change<'_> {
+/// Refuses changes that would undermine masks, or the cleanup policy of the schema registry's
+/// topic.
+fn check_protections(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
+    guards::check_controller(call, &guarded_change(resource))?;
+    check_policy(&call.context, id(resource), value(resource, "cleanup.policy"))
+}
+
+/// The value that `resource` gives to the setting `key`.
+fn value<'a>(resource: &'a AlterConfigsResource, key: &str) -> Option<&'a str> {
+    resource.configs.iter().find(|change| change.name == key)?.value.as_deref()
+}
+
+/// Describes the change of `resource` for the checks that protect masks.
+fn guarded_change(resource: &AlterConfigsResource) -> guards::Change<'_> {
     let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
     let (kind, name) = id(resource);
-    let tags = resource
-        .configs
-        .iter()
-        .find(|it| it.name == MASKED_TAGS)
-        .and_then(|it| it.value.as_deref());
+    let tags = value(resource, MASKED_TAGS);
     guards::Change { kind: ResourceType(kind), name, tags, keys, replaces: true }
 }
 
@@ -74,26 +90,33 @@ fn id(resource: &AlterConfigsResource) -> (i8, &str) {
     (resource.resource_type, &resource.resource_name)
 }
 
-fn judge(
+/// Validates the new settings of one resource. If they are this node's own or the brokers'
+/// defaults, and this node can validate them, returns the configuration that would result.
+fn validate(
     config: &Config,
     resource: &AlterConfigsResource,
     validates_broker_settings: bool,
 ) -> Result<Option<Config>, ApiError> {
-    let change = |(name, value): (&'_ str, Option<&'_ str>)| {
-        (name.to_owned(), value.unwrap_or_default().to_owned())
-    };
-    let pairs =
-        || resource.configs.iter().map(|change| (change.name.as_str(), change.value.as_deref()));
-    let changes: Vec<_> = pairs().map(|(name, value)| (name, value.is_none())).collect();
+    let changes: Vec<_> = resource
+        .configs
+        .iter()
+        .map(|change| (change.name.as_str(), change.value.is_none()))
+        .collect();
     config_changes::check_changes(&changes)?;
+
     let name = resource.resource_name.as_str();
-    let sets_own_tls = config_changes::sets_own_tls(config, name, pairs().map(|(key, _)| key));
+    let keys = resource.configs.iter().map(|change| change.name.as_str());
+    let sets_own_tls = config_changes::sets_own_tls(config, name, keys);
     match ResourceType(resource.resource_type) {
         ResourceType::BROKER if validates_broker_settings || sets_own_tls => {
             if !name.is_empty() {
                 config_changes::check_node(config, name)?;
             }
-            let settings: Settings = pairs().map(change).collect_map();
+            let settings: Settings = resource
+                .configs
+                .iter()
+                .map(|change| (change.name.clone(), change.value.clone().unwrap_or_default()))
+                .collect_map();
             config_changes::validate_dynamic_settings(config, &settings, !name.is_empty()).map(Some)
         }
         other => config_changes::check_type(other).map(|()| None),

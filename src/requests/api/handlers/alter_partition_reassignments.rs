@@ -6,7 +6,7 @@ use crate::api::context::Call;
 use crate::api::{forward, permissions, topic_rules};
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };
 
@@ -22,11 +22,11 @@ async fn ask(
     call: &Call,
     mut request: AlterPartitionReassignmentsRequest,
 ) -> Result<AlterPartitionReassignmentsResponse, ApiError> {
-    call.check_whole(&permissions::ALTER_REASSIGNMENTS).await?;
-    let breaking = topic_rules::refuse_reassignments(&call.context, &mut request).await;
+    call.check_cluster_with_message(&permissions::ALTER_REASSIGNMENTS).await?;
+    let refused_by_rules = topic_rules::refuse_reassignments(&call.context, &mut request).await;
     let timeout_ms = Some(request.timeout_ms);
     let mut response = forward::ask(call, request, timeout_ms).await?;
-    response.responses.extend(breaking);
+    response.responses.extend(refused_by_rules);
     Ok(response)
 }
 
@@ -37,21 +37,24 @@ fn refused(
     error: &ApiError,
 ) -> AlterPartitionReassignmentsResponse {
     let error_code = error.code.code();
-    let partition = |partition: ReassignablePartition| ReassignablePartitionResponse {
-        partition_index: partition.partition_index,
-        error_code,
-        error_message: None,
-        ..Default::default()
-    };
-    let topic = |topic: ReassignableTopic| ReassignableTopicResponse {
-        name: topic.name,
-        partitions: topic.partitions.into_iter().map(partition).collect(),
-        ..Default::default()
-    };
+    let topics = topics.into_iter().map(|topic| {
+        let partitions =
+            topic.partitions.into_iter().map(|partition| ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code,
+                error_message: None,
+                ..Default::default()
+            });
+        ReassignableTopicResponse {
+            name: topic.name,
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    });
     AlterPartitionReassignmentsResponse {
         error_code,
         error_message: Some(error.text().to_owned()),
-        responses: topics.into_iter().map(topic).collect(),
+        responses: topics.collect(),
         ..Default::default()
     }
 }

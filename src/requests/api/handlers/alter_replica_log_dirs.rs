@@ -22,12 +22,13 @@ use vltava_protocol::wire::messages::alter_replica_log_dirs::{
 };
 use vltava_replicas::partition::mover_actor::AlterLogDir;
 
+/// Starts the moves one after the other. Without the permission, each partition gets that error.
 pub(crate) async fn handle(
     call: Call,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let mut response = AlterReplicaLogDirsResponse::default();
-    let refused = call.check_whole(&permissions::ALTER_REPLICA_LOG_DIRS).await.err();
+    let denial = call.check_cluster_with_message(&permissions::ALTER_REPLICA_LOG_DIRS).await.err();
+
     // If a partition is named twice, the last directory counts.
     let mut topics: BTreeMap<&str, BTreeMap<i32, &AlterReplicaLogDir>> = BTreeMap::new();
     for dir in &request.dirs {
@@ -36,10 +37,12 @@ pub(crate) async fn handle(
             topics.entry(&topic.name).or_default().extend(moves);
         }
     }
+
+    let mut response = AlterReplicaLogDirsResponse::default();
     for (topic, moves) in topics {
         let mut partitions = Vec::new();
         for (partition_index, dir) in moves {
-            let code = match &refused {
+            let code = match &denial {
                 Some(error) => error.code,
                 None => alter(&call, dir, topic, partition_index).await,
             };
@@ -58,6 +61,7 @@ pub(crate) async fn handle(
     response
 }
 
+/// Asks the mover to put a replica into `dir`, and records the change in the history.
 async fn alter(call: &Call, dir: &AlterReplicaLogDir, topic: &str, partition: i32) -> ErrorCode {
     let name = TopicPartition::new(topic, partition);
     let wanted = AlterLogDir { name, path: PathBuf::from(&dir.path) };

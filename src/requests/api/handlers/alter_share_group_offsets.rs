@@ -16,6 +16,8 @@ use vltava_protocol::wire::messages::alter_share_group_offsets::{
 };
 use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateResponse;
 
+/// Sets the offsets in the topics that exist and that the caller may read, and records that in the
+/// history.
 pub(crate) async fn handle(
     call: Call,
     mut request: AlterShareGroupOffsetsRequest,
@@ -24,67 +26,86 @@ pub(crate) async fn handle(
         return Err(ErrorCode::UnsupportedVersion.into());
     }
     call.check(&permissions::ALTER_SHARE_OFFSETS, &request.group_id).await?;
+
     let image = call.context.image();
-    let mut denied = Vec::new();
+    let mut refused = Vec::new();
     for topic in std::mem::take(&mut request.topics) {
         let granted = call.check(&permissions::ALTER_SHARE_OFFSETS_TOPIC, &topic.topic_name).await;
-        let known = image.topics.id(&topic.topic_name).ok_or(ErrorCode::UnknownTopicOrPartition);
-        match granted.and(known) {
+        let topic_id = image.topics.id(&topic.topic_name).ok_or(ErrorCode::UnknownTopicOrPartition);
+        match granted.and(topic_id) {
             Ok(_) => request.topics.push(topic),
-            Err(code) => denied.push(refused_topic(&topic, code)),
+            Err(code) => refused.push(refused_topic(&topic, code)),
         }
     }
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }
+
     let mut response = alter(&call.context, request.clone()).await?;
     let fenced = ErrorCode::FencedStateEpoch.code();
-    let mut altered = response.responses.iter().flat_map(|topic| &topic.partitions);
-    if altered.any(|partition| partition.error_code == fenced) {
+    let is_fenced = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|partition| partition.error_code == fenced);
+    if is_fenced {
         // An earlier group of this name left state with a higher epoch. The group has now moved past that epoch, so
         // retry.
         response = alter(&call.context, request.clone()).await?;
     }
+
     if response.error_code == 0 {
-        for topic in &response.responses {
-            for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                let event = Kind::Data.event("reset the offsets").of_group(&request.group_id);
-                call.record_change(
-                    event.of_partition(&topic.topic_name, partition.partition_index),
-                );
-            }
-        }
-        response.responses.splice(..0, denied);
+        record_resets(&call, &request.group_id, &response);
+        response.responses.splice(..0, refused);
     }
     Ok(response)
 }
 
+/// Records in the history each partition whose offset was set.
+fn record_resets(call: &Call, group_id: &str, response: &AlterShareGroupOffsetsResponse) {
+    for topic in &response.responses {
+        for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
+            let event = Kind::Data.event("reset the offsets").of_group(group_id);
+            call.record_change(event.of_partition(&topic.topic_name, partition.partition_index));
+        }
+    }
+}
+
+/// Asks the group's coordinator, and then has the share coordinator store the new offsets.
 async fn alter(
     context: &Context,
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<AlterShareGroupOffsetsResponse, ErrorCode> {
     let group_id = request.group_id.clone();
     let reply = ask(context, &group_id, ShareRequest::AlterOffsets(request)).await?;
-    let ShareReply::AlterOffsets { mut response, initialize: asked } = reply else {
+    let ShareReply::AlterOffsets { mut response, initialize: to_initialize } = reply else {
         return Err(ErrorCode::UnknownServerError);
     };
-    if let Some(request) = asked {
-        apply(&mut response, &initialize(context, request, Unit::Partition).await);
+    if let Some(request) = to_initialize {
+        copy_errors(&mut response, &initialize(context, request, Unit::Partition).await);
     }
     Ok(response)
 }
 
 /// Puts the errors of the share coordinator into the response.
-fn apply(
+fn copy_errors(
     response: &mut AlterShareGroupOffsetsResponse,
     results: &InitializeShareGroupStateResponse,
 ) {
     for topic in &mut response.responses {
-        let found = results.results.iter().find(|result| result.topic_id == topic.topic_id);
-        for result in found.into_iter().flat_map(|found| &found.partitions) {
-            let mut altered = topic.partitions.iter_mut();
-            let altered = altered.find(|altered| altered.partition_index == result.partition);
-            if let Some(altered) = altered.filter(|altered| altered.error_code == 0) {
+        let Some(topic_result) =
+            results.results.iter().find(|result| result.topic_id == topic.topic_id)
+        else {
+            continue;
+        };
+        for result in &topic_result.partitions {
+            let altered = topic
+                .partitions
+                .iter_mut()
+                .find(|altered| altered.partition_index == result.partition);
+            if let Some(altered) = altered
+                && altered.error_code == 0
+            {
                 altered.error_code = result.error_code;
                 altered.error_message.clone_from(&result.error_message);
             }
@@ -96,16 +117,16 @@ fn refused_topic(
     topic: &AlterShareGroupOffsetsRequestTopic,
     code: ErrorCode,
 ) -> AlterShareGroupOffsetsResponseTopic {
-    let partition = |partition_index| AlterShareGroupOffsetsResponsePartition {
-        partition_index,
-        error_code: code.code(),
-        error_message: Some(code.message().into()),
-        ..AlterShareGroupOffsetsResponsePartition::default()
-    };
-    let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+    let partitions =
+        topic.partitions.iter().map(|partition| AlterShareGroupOffsetsResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: code.code(),
+            error_message: Some(code.message().into()),
+            ..AlterShareGroupOffsetsResponsePartition::default()
+        });
     AlterShareGroupOffsetsResponseTopic {
         topic_name: topic.topic_name.clone(),
-        partitions: indexes.map(partition).collect(),
+        partitions: partitions.collect(),
         ..AlterShareGroupOffsetsResponseTopic::default()
     }
 }

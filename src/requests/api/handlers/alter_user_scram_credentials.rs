@@ -20,6 +20,7 @@ pub(crate) async fn handle(
     answer.unwrap_or_else(|error| refused(&request, &error))
 }
 
+/// The response to a request that fails as a whole: `error` once for each user that it names.
 fn refused(
     request: &AlterUserScramCredentialsRequest,
     error: &ApiError,
@@ -29,14 +30,12 @@ fn refused(
         deleted.chain(request.upsertions.iter().map(|upsertion| &upsertion.name)).collect();
     users.sort_unstable();
     users.dedup();
-    let result = |user: &String| AlterUserScramCredentialsResult {
+
+    let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
         user: user.clone(),
         error_code: error.code.code(),
         error_message: Some(error.text().to_owned()),
         ..Default::default()
-    };
-    AlterUserScramCredentialsResponse {
-        results: users.into_iter().map(result).collect(),
-        ..Default::default()
-    }
+    });
+    AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }

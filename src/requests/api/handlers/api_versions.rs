@@ -32,77 +32,94 @@ use vltava_protocol::wire::messages::api_versions::{
 
 /// The longest software name and version that a connection stores, in bytes.
 const SOFTWARE_BYTES_MAX: usize = 512;
-/// The longest message about the history. It has room for the stock of 100,000 runs.
+/// The longest message about the history, in bytes. It has room for the inventory of 100,000 runs
+/// of nodes.
 const EXCHANGE_BYTES_MAX: usize = 4 << 20;
 
-/// Starts an ApiVersions request.
+/// Starts an ApiVersions request. Vltava's nodes and tools add questions of their own to it, as
+/// tagged fields.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
-    let answered = |head: Head, response: &ApiVersionsResponse| -> Pending {
-        Box::pin(std::future::ready(frame::<ApiVersionsRequest>(head, response)))
-    };
-    let is_known = ApiKey::ApiVersions.versions().contains(&call.version);
+    let is_supported = ApiKey::ApiVersions.versions().contains(&call.version);
     let authentication = &call.session.authentication;
     if authentication.is_running() && !authentication.is_open(tokio::time::Instant::now()) {
         let error_code = ErrorCode::IllegalSaslState.code();
         let response = ApiVersionsResponse { error_code, ..Default::default() };
-        let head = Head { version: if is_known { call.version } else { 0 }, ..call.head() };
+        let head = Head { version: if is_supported { call.version } else { 0 }, ..call.head() };
         let answer = super::sasl::last(frame::<ApiVersionsRequest>(head, &response));
         return Ok(Box::pin(std::future::ready(answer)));
     }
-    if !is_known {
+    if !is_supported {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
             api_keys: vec![api_version(ApiKey::ApiVersions)],
             ..Default::default()
         };
-        return Ok(answered(Head { version: 0, ..call.head() }, &response));
+        return Ok(answer_at_once(Head { version: 0, ..call.head() }, &response));
     }
+
     let request: ApiVersionsRequest = decode(&call, reader)?;
     if let Err(code) = check(&call, &request) {
         let response = ApiVersionsResponse { error_code: code.code(), ..Default::default() };
-        return Ok(answered(call.head(), &response));
+        return Ok(answer_at_once(call.head(), &response));
     }
     if let Some(end) = outdated::send_away(&call, Some(&request.client_software_name)) {
         return Ok(end);
     }
+
     let mut response = response(&call);
     let has_store = call.context.partitions.diskless().is_some();
     identity::attach(&mut response.unknown_tags, &request.client_software_name, has_store);
     if request.unknown_tags.get(tag::SURVEY).is_some()
         && call.session.authentication.is_open(tokio::time::Instant::now())
     {
-        let config = call.session.is_controllers().then(|| call.context.config.load());
-        let settings = config.map(|config| safety::in_file(&config)).unwrap_or_default();
-        survey::Answer { now: call.context.clock.now(), settings }
-            .attach(&mut response.unknown_tags);
+        attach_survey(&call, &mut response);
     }
-    let software = (request.client_software_name, request.client_software_version);
-    if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
-        note_software(&call, software);
+
+    let name = request.client_software_name;
+    let version = request.client_software_version;
+    if name.len() + version.len() <= SOFTWARE_BYTES_MAX {
+        note_software(&call, (name, version));
     }
-    let asked = request.unknown_tags;
-    let is_of_node = [tag::REFUSALS, tag::EVENTS].into_iter().any(|tag| asked.get(tag).is_some());
-    Ok(if is_of_node && call.session.is_controllers() {
-        Box::pin(for_node(call, asked, response))
+
+    let tags = request.unknown_tags;
+    let has_node_question = tags.get(tag::REFUSALS).is_some() || tags.get(tag::EVENTS).is_some();
+    if has_node_question && call.session.is_on_controller_listener() {
+        return Ok(Box::pin(answer_node(call, tags, response)));
+    }
+    Ok(answer_at_once(call.head(), &response))
+}
+
+fn answer_at_once(head: Head, response: &ApiVersionsResponse) -> Pending {
+    Box::pin(std::future::ready(frame::<ApiVersionsRequest>(head, response)))
+}
+
+/// Adds this node's time to `response`, and on a controller listener the safety settings of its
+/// file.
+fn attach_survey(call: &Call, response: &mut ApiVersionsResponse) {
+    let settings = if call.session.is_on_controller_listener() {
+        safety::in_file(&call.context.config.load())
     } else {
-        answered(call.head(), &response)
-    })
+        Default::default()
+    };
+    survey::Answer { now: call.context.clock.now(), settings }.attach(&mut response.unknown_tags);
 }
 
 /// Answers a question about refused credentials or about the history, if its sender may act as a broker.
-async fn for_node(call: Call, asked: UnknownTags, mut response: ApiVersionsResponse) -> Answer {
+async fn answer_node(call: Call, tags: UnknownTags, mut response: ApiVersionsResponse) -> Answer {
     let is_node = call.session.authentication.is_open(tokio::time::Instant::now())
         && call.check_cluster(&permissions::BROKER_HEARTBEAT).await.is_ok();
-    if let Some(question) = asked.get(tag::REFUSALS)
+
+    if let Some(question) = tags.get(tag::REFUSALS)
         && is_node
     {
         let answer = dependency::answer_node(&String::from_utf8_lossy(question));
         response.unknown_tags.push(tag::REFUSALS, answer.as_bytes());
     }
-    if let Some(theirs) = asked.get(tag::EVENTS) {
-        let theirs =
-            (is_node && theirs.len() <= EXCHANGE_BYTES_MAX).then(|| json::decode(theirs).ok());
-        match theirs.flatten().and_then(|theirs| call.context.history.answer(&theirs)) {
+
+    if let Some(theirs) = tags.get(tag::EVENTS) {
+        let is_acceptable = is_node && theirs.len() <= EXCHANGE_BYTES_MAX;
+        let theirs = if is_acceptable { json::decode(theirs).ok() } else { None };
+        match theirs.and_then(|theirs| call.context.history.answer(&theirs)) {
             Some(ours) => response.unknown_tags.push(tag::EVENTS, json::encode(&ours).as_bytes()),
             // Without an error the sender would take this node for one of Kafka.
             None => response.error_code = ErrorCode::InvalidRequest.code(),
@@ -117,27 +134,29 @@ fn check(call: &Call, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     if call.version >= 3 && !software.iter().all(|name| is_software_name(name)) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let context = &call.context;
     match &request.cluster_id {
         // The cluster id and the node id must be given together, or not at all.
         Some(_) if request.node_id == NONE => Err(ErrorCode::InvalidRequest),
         None if request.node_id != NONE => Err(ErrorCode::InvalidRequest),
         Some(cluster_id) if call.session.kind == ListenerKind::Broker => {
-            // A Java client that is sent on still names the old cluster. Told to bootstrap again on the connection to
-            // its group's coordinator, it would wait there for minutes.
-            let is_sent_on = || {
+            // A Java client that was redirected by a switch still names the old cluster. If it were
+            // told to bootstrap again on the connection to its group's coordinator, it would wait
+            // there for minutes.
+            let was_redirected = || {
                 !identity::is_own(&request.client_software_name)
                     && switches::with(&context.image(), cluster_id).is_some()
             };
             let is_here = request.node_id == context.node_id
-                && (*cluster_id == context.cluster_id || is_sent_on());
+                && (*cluster_id == context.cluster_id || was_redirected());
             if is_here { Ok(()) } else { Err(ErrorCode::RebootstrapRequired) }
         }
         _ => Ok(()),
     }
 }
 
-/// Keeps the software's name and version with the connection. The first request counts.
+/// Keeps the software's name and version with the connection. Only the first request counts.
 fn note_software(call: &Call, software: (String, String)) {
     let session = &call.session;
     if session.software.set(software).is_ok()
@@ -165,11 +184,13 @@ fn api_version(key: ApiKey) -> ApiVersion {
 
 /// The APIs of this listener. Telemetry is included only if it is enabled.
 fn offered(call: &Call) -> impl Iterator<Item = ApiKey> {
-    let received = call.context.telemetry.is_some();
-    let of_telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
-    served(call.session.kind).filter(move |key| received || !of_telemetry.contains(key))
+    let has_telemetry = call.context.telemetry.is_some();
+    let telemetry_apis = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+    served(call.session.kind).filter(move |key| has_telemetry || !telemetry_apis.contains(key))
 }
 
+/// The response with this listener's APIs, the features that this node supports, and their levels
+/// in the cluster.
 fn response(call: &Call) -> ApiVersionsResponse {
     let image = call.context.image();
     let mut response = ApiVersionsResponse {
@@ -177,6 +198,7 @@ fn response(call: &Call) -> ApiVersionsResponse {
         finalized_features_epoch: image.provenance.offset,
         ..Default::default()
     };
+
     for (name, range) in features::supported() {
         // Before version 4 clients do not accept a minimum of 0 (KIP-1022).
         if call.version < 4 && range.min == 0 {
@@ -189,6 +211,7 @@ fn response(call: &Call) -> ApiVersionsResponse {
             ..Default::default()
         });
     }
+
     // `kraft.version` has no feature record. Its level follows from whether the voters are dynamic.
     let kraft = has_dynamic_voters(call).then_some((features::KRAFT_VERSION, 1));
     let finalized = image.features.iter().filter(|(_, level)| *level > 0).chain(kraft);

@@ -9,7 +9,9 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
+use crate::api::quorum::{
+    Verdict, check_cluster, check_sender, elect, metadata_partition, verdict_response,
+};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::begin_quorum_epoch::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, PartitionData,
@@ -21,29 +23,35 @@ pub(crate) async fn handle(
     call: Call,
     request: BeginQuorumEpochRequest,
 ) -> Result<BeginQuorumEpochResponse, ErrorCode> {
-    let verdict = elect(&call, asked(&call, &request).await?).await;
+    let verdict = elect(&call, check_request(&call, &request).await?).await;
     Ok(verdict_response!(begin_quorum_epoch::BeginQuorumEpochResponse, verdict))
 }
 
-async fn asked(
+/// Checks the sender and the request, notes the leader's address, and returns the request for the
+/// quorum.
+async fn check_request(
     call: &Call,
     request: &BeginQuorumEpochRequest,
 ) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::BEGIN_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     call.context.quorum.admit(&request.unknown_tags, None)?;
+
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
-    let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
+    let partition: &PartitionData =
+        metadata_partition(topics, |partition| partition.partition_index)?;
+
     let quorum = &call.context.quorum;
     if quorum.kraft_version() > 0 && partition.leader_epoch >= quorum.leader_and_epoch().epoch {
         // The leader may be a voter that this node does not know yet.
         let endpoints = &request.leader_endpoints;
-        let same = endpoints.iter().find(|at| at.name == quorum.listener());
-        if let Some(at) = same.or(endpoints.first()) {
-            quorum.hear_address(partition.leader_id, (at.host.clone(), at.port));
+        let on_same_listener = endpoints.iter().find(|endpoint| endpoint.name == quorum.listener());
+        if let Some(endpoint) = on_same_listener.or(endpoints.first()) {
+            quorum.hear_address(partition.leader_id, (endpoint.host.clone(), endpoint.port));
         }
     }
+
     Ok(ElectionRequest::BeginEpoch {
         leader_id: partition.leader_id,
         epoch: partition.leader_epoch,

@@ -21,11 +21,15 @@ pub(crate) async fn handle(
 ) -> Result<BrokerHeartbeatResponse, ErrorCode> {
     call.check_cluster(&permissions::BROKER_HEARTBEAT).await?;
     call.context.quorum.presence().heard(request.broker_id, &call.session.alive);
+
+    // A heartbeat also carries the broker's report for the healer. One of an earlier epoch is
+    // outdated.
     let id = request.broker_id;
     let epoch = request.broker_epoch;
-    if call.context.image().cluster.broker(id).is_some_and(|known| known.epoch == epoch) {
+    if call.context.image().cluster.broker(id).is_some_and(|broker| broker.epoch == epoch) {
         let now = call.context.clock.monotonic();
         call.context.healer.keep_report(id, epoch, &request.unknown_tags, now);
     }
+
     forward::ask(&call, request, None).await
 }

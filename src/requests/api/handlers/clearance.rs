@@ -1,7 +1,8 @@
 //! The last step of reading, for Fetch and ShareFetch: masks the fields that the reader may not see (`api::masks`).
 //!
-//! Both responses are built only from [`Cleared`] records, and only this module can make those. It comes after
-//! decryption, remote reads and the resolution of diskless references, so it covers them all.
+//! Both responses are built only from [`Cleared`] records, and only this module can make those. It
+//! runs after decryption, remote reads and the resolution of diskless references, so it covers
+//! every source of records.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -17,7 +18,7 @@ use vltava_log::view::{PlacedBatch, RecordsSlice, slices_of};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicId, TopicIdPartition};
 
-/// Records that their reader may see as they are now.
+/// Records that their reader may see: they are masked already, or need no mask.
 #[derive(Debug)]
 pub(in crate::api) struct Cleared<T>(T);
 
@@ -40,14 +41,15 @@ impl Cleared<Vec<RecordsSlice>> {
 }
 
 impl Cleared<&Read> {
-    /// Some of the batches.
+    /// The slices of `batches`, which must be batches of this read.
     pub(super) fn part(&self, batches: &[PlacedBatch]) -> Cleared<Vec<RecordsSlice>> {
         Cleared(slices_of(self.slices(), batches))
     }
 }
 
 impl Cleared<Vec<Read>> {
-    /// Tells a tool where the records of each partition without any continue.
+    /// For each partition without records and without an error, tells a tool the offset at which
+    /// records continue.
     pub(super) fn explain_gaps(&mut self, wanted: &[Wanted]) {
         for (read, wanted) in self.0.iter_mut().zip(wanted) {
             if read.slices.is_empty() && read.error().is_none() {
@@ -58,70 +60,96 @@ impl Cleared<Vec<Read>> {
 }
 
 /// One reader's masks for one response.
-pub(super) struct Clearance<'a> {
+pub(super) struct ReaderMasks<'a> {
     pub(super) call: &'a Call,
-    /// The mask for each masked topic; none if the reader may see all.
+    /// The mask of each topic that has masked tags; `Ok(None)` if the reader may see all its
+    /// fields.
     masks: BTreeMap<TopicId, Result<Option<Arc<Mask>>, ErrorCode>>,
-    /// The rest of the response's limit.
+    /// How many more bytes may be decompressed for this response.
     unpacked_max: usize,
 }
 
-impl<'a> Clearance<'a> {
-    /// Asks for the reader's rights to the tags of `topics`.
+impl<'a> ReaderMasks<'a> {
+    /// Checks the reader's `permission` on the masked tags of `topics`.
     pub(super) async fn new(
         call: &'a Call,
         permission: &Permission,
         topics: impl Iterator<Item = TopicId>,
     ) -> Self {
-        let mut known = BTreeMap::new();
-        let mut last = None;
-        for id in topics.filter(|id| last.replace(*id) != Some(*id)) {
+        let mut topic_masks = BTreeMap::new();
+        let mut previous = None;
+        for id in topics {
+            // The partitions of a topic usually follow each other, so this skips most look-ups.
+            if previous == Some(id) {
+                continue;
+            }
+            previous = Some(id);
+
             let is_needed =
-                !known.contains_key(&id) && !masks::is_open(&call.context.image.load(), id);
+                !topic_masks.contains_key(&id) && !masks::is_open(&call.context.image.load(), id);
             if is_needed {
-                known.insert(id, Box::pin(call.mask_of(permission, id)).await);
+                topic_masks.insert(id, Box::pin(call.mask_for(permission, id)).await);
             }
         }
-        Self { call, masks: known, unpacked_max: UNPACKED_BYTES_MAX }
+        Self { call, masks: topic_masks, unpacked_max: UNPACKED_BYTES_MAX }
     }
 
-    /// Masks the first batches of `read`, up to a size and about a number of offsets. After an error, and beyond the
-    /// response's limit, no records are left in it.
+    /// Masks the records in `read`, if their topic needs that for this reader.
+    ///
+    /// Masking keeps only the first batches: up to `bytes_max`, and up to about `offsets_max`
+    /// offsets.
+    ///
+    /// # Errors
+    /// The records cannot be masked now, or the response has reached its limit for decompression.
+    /// `read` then has no records left.
     pub(super) async fn clear<'r>(
         &mut self,
         id: TopicIdPartition,
         read: &'r mut Read,
-        (bytes_max, offsets_max): (usize, usize),
+        bytes_max: usize,
+        offsets_max: usize,
     ) -> Result<Cleared<&'r Read>, ErrorCode> {
+        if read.bytes() == 0 {
+            return Ok(Cleared(&*read));
+        }
         let context = &self.call.context;
-        let meter = self.call.meter.as_deref();
         let mask = match self.masks.get(&id.topic_id) {
-            _ if read.bytes() == 0 => None,
-            Some(mask) => mask.clone().transpose(),
-            // The topic may have got its tags since the rights were asked for.
-            None => (!masks::is_open(&context.image.load(), id.topic_id))
-                .then_some(Err(masks::WITHHELD)),
+            Some(Ok(None)) => return Ok(Cleared(&*read)),
+            Some(Ok(Some(mask))) => Ok(Arc::clone(mask)),
+            Some(Err(code)) => Err(*code),
+            None if masks::is_open(&context.image.load(), id.topic_id) => {
+                return Ok(Cleared(&*read));
+            }
+            // The topic has got masked tags since the permissions were checked.
+            None => Err(masks::WITHHELD),
         };
-        let Some(mask) = mask else { return Ok(Cleared(&*read)) };
+
+        // Take the records out first, so that no error below can leave them in the response
+        // unmasked.
         let slices = std::mem::take(&mut read.slices);
         let mask = mask?;
         if self.unpacked_max == 0 {
             return Err(masks::WITHHELD);
         }
+
+        let meter = self.call.meter.as_deref();
         let bounds = Bounds { bytes_max, unpacked_max: self.unpacked_max, offsets_max };
-        let served = Box::pin(mask.apply(context, meter, (id, slices), bounds)).await;
-        // The topic's other partitions would each wait for the registry again.
+        let served = Box::pin(mask.apply(context, meter, id, slices, bounds)).await;
+        // Remember a stalled registry, or each of the topic's other partitions would wait for it
+        // again.
         if matches!(served, Err(masks::WITHHELD)) && context.schemas.is_stalled() {
             self.masks.insert(id.topic_id, Err(masks::WITHHELD));
         }
         let served = served?;
+
         self.unpacked_max = self.unpacked_max.saturating_sub(served.unpacked);
         read.slices = vec![RecordsSlice::in_memory(served.batches)];
         Ok(Cleared(&*read))
     }
 }
 
-/// Clears all partitions of a Fetch. Followers get the stored records.
+/// Masks the records of all partitions of a Fetch. `reads` are in the order of `wanted`. Followers
+/// get the records as they are stored.
 pub(super) async fn clear_all(
     call: &Call,
     limits: &Limits,
@@ -131,20 +159,24 @@ pub(super) async fn clear_all(
     if limits.follower.is_some() {
         return Cleared(reads);
     }
+
     let topics = reads.iter().filter(|read| !read.slices.is_empty()).map(|read| read.topic);
-    let mut clearance = Clearance::new(call, &permissions::FETCH_TAG, topics).await;
-    if clearance.masks.is_empty() {
+    let mut reader_masks = ReaderMasks::new(call, &permissions::FETCH_TAG, topics).await;
+    if reader_masks.masks.is_empty() {
         return Cleared(reads);
     }
+
+    // Masking changes the size of records. Each partition may use the bytes that it had, and what
+    // the response has to spare.
     let mut spare = limits.max_bytes.saturating_sub(reads.iter().map(Read::bytes).sum());
     for (read, wanted) in reads.iter_mut().zip(wanted) {
         let id = TopicIdPartition { topic_id: read.topic, partition: wanted.partition };
         let room = spare + read.bytes();
         let bytes_max = room.min(usize::try_from(wanted.max_bytes).unwrap_or(0));
-        match clearance.clear(id, read, (bytes_max, usize::MAX)).await {
+        match reader_masks.clear(id, read, bytes_max, usize::MAX).await {
             Ok(read) => spare = room.saturating_sub(read.bytes()),
             // The response is full. The client asks for the rest again.
-            Err(masks::WITHHELD) if clearance.unpacked_max == 0 => {}
+            Err(masks::WITHHELD) if reader_masks.unpacked_max == 0 => {}
             Err(code) => {
                 *read =
                     Read { traffic: read.traffic.take(), ..Read::failed(wanted.partition, code) }

@@ -26,10 +26,11 @@ pub(crate) async fn handle(
         let described = describe(&call, &group_id).await.unwrap_or_else(|code| {
             vec![DescribedGroup { error_code: code.code(), group_id, ..Default::default() }]
         });
-        for one in described {
-            response.groups.push(hide_if_unauthorized(&call, one).await);
+        for group in described {
+            response.groups.push(hide_if_unauthorized(&call, group).await);
         }
     }
+
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
             group.authorized_operations =
@@ -42,8 +43,8 @@ pub(crate) async fn handle(
 async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, ErrorCode> {
     check_group(call, call.serves_consumer_groups(), &permissions::CONSUMER_DESCRIBE, group_id)
         .await?;
-    let asked = GroupRequest::DescribeConsumers { group_ids: vec![group_id.to_owned()] };
-    match call.context.groups.ask(group_id, asked).await? {
+    let request = GroupRequest::DescribeConsumers { group_ids: vec![group_id.to_owned()] };
+    match call.context.groups.ask(group_id, request).await? {
         GroupReply::DescribeConsumers(groups) => Ok(groups),
         _ => Err(ErrorCode::UnknownServerError),
     }

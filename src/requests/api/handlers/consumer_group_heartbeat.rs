@@ -27,6 +27,8 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::{
 /// in a fatal error. Kafka is never that fast.
 const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 
+/// Checks the permissions on the group and the subscribed topics, and passes the heartbeat to the
+/// coordinator.
 pub(crate) async fn handle(
     call: Call,
     request: ConsumerGroupHeartbeatRequest,
@@ -38,16 +40,20 @@ pub(crate) async fn handle(
     for name in request.subscribed_topic_names.iter().flatten() {
         call.check(&permissions::CONSUMER_HEARTBEAT_TOPIC, name).await?;
     }
+
     let group_id = request.group_id.clone();
     let member_epoch = request.member_epoch;
-    let asked = ConsumerHeartbeat { context: request_context(&call), request };
-    let asked = GroupRequest::ConsumerHeartbeat(Box::new(asked));
-    let GroupReply::ConsumerHeartbeat(response) = call.context.groups.ask(&group_id, asked).await?
+    let heartbeat = ConsumerHeartbeat { context: request_context(&call), request };
+    let heartbeat = GroupRequest::ConsumerHeartbeat(Box::new(heartbeat));
+    let GroupReply::ConsumerHeartbeat(response) =
+        call.context.groups.ask(&group_id, heartbeat).await?
     else {
         return Err(ErrorCode::UnknownServerError);
     };
-    let is_moved = member_epoch > 0 && response.assignment.is_some();
-    if member_epoch < 0 || is_moved {
+
+    let is_leaving = member_epoch < 0;
+    let is_reassigned = member_epoch > 0 && response.assignment.is_some();
+    if is_leaving || is_reassigned {
         tokio::time::sleep(RESPONSE_DELAY).await;
     }
     Ok(response)

@@ -20,18 +20,18 @@ use vltava_security::vocabulary::{Operation, PatternType, PermissionType, Resour
 /// Starts the request. An undefined code for a type or an operation ends the connection.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: CreateAclsRequest = decode(&call, reader)?;
-    let is_unset = |one: &AclCreation| {
-        [one.resource_type, one.resource_pattern_type, one.operation, one.permission_type]
+    let has_unknown_code = |acl: &AclCreation| {
+        [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type]
             .contains(&0)
     };
-    if request.creations.iter().any(is_unset) {
+    if request.creations.iter().any(has_unknown_code) {
         return Err(Refusal::Nonsense("CreatableAcls contain unknown elements"));
     }
     Ok(run(call, request, create))
 }
 
 async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
-    if let Err(error) = call.check_whole(&permissions::CREATE_ACLS).await {
+    if let Err(error) = call.check_cluster_with_message(&permissions::CREATE_ACLS).await {
         return refused(&request, error.code, Some(error.text()));
     }
     if let Err(why) = call.check_has_acls("No Authorizer is configured.") {
@@ -44,39 +44,41 @@ async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
     if let Some(error) = check_group_denials(&call, &request) {
         return refused(&request, error.code, Some(error.text()));
     }
+
     match forward::ask(&call, request.clone(), None).await {
         Ok(response) => response,
         Err(code) => refused(&request, code, Some(code.message())),
     }
 }
 
-/// Refuses denials for groups and roles unless the active controller knows groups. Then it checks the other
-/// nodes itself.
+/// Returns an error if the request denies something to a group or a role, and the active controller
+/// does not know groups. A controller that knows them checks the other nodes itself.
 fn check_group_denials(call: &Call, request: &CreateAclsRequest) -> Option<ApiError> {
-    let is_denial = |one: &AclCreation| {
-        one.permission_type == PermissionType::Deny.code() && is_group_or_role(&one.principal)
-    };
     let context = &call.context;
-    if !context.config.load().authorizer_groups_enable() || !request.creations.iter().any(is_denial)
-    {
+    let denies_group = request.creations.iter().any(|acl| {
+        acl.permission_type == PermissionType::Deny.code() && is_group_or_role(&acl.principal)
+    });
+    if !context.config.load().authorizer_groups_enable() || !denies_group {
         return None;
     }
+
     let Some(leader) = context.quorum.leader_and_epoch().leader_id else {
         return Some(ApiError::new(ErrorCode::NotController, "There is no active controller."));
     };
-    let has_groups = support::GROUPS.is_on_controller(&context.image(), leader);
-    (leader != context.node_id && !has_groups)
-        .then(|| groups::ignored_denial(&format!("controller {leader}")))
+    let knows_groups = support::GROUPS.is_on_controller(&context.image(), leader);
+    if leader == context.node_id || knows_groups {
+        return None;
+    }
+    Some(groups::ignored_denial(&format!("controller {leader}")))
 }
 
 /// Whether the entry uses a wildcard value that is only valid in filters.
-fn has_filter_only_value(one: &AclCreation) -> bool {
-    let any = PatternType::Any.code();
-    let all = PatternType::Match.code();
-    one.resource_type == ResourceType::Any.code()
-        || [any, all].contains(&one.resource_pattern_type)
-        || one.operation == Operation::Any.code()
-        || one.permission_type == PermissionType::Any.code()
+fn has_filter_only_value(acl: &AclCreation) -> bool {
+    acl.resource_type == ResourceType::Any.code()
+        || acl.resource_pattern_type == PatternType::Any.code()
+        || acl.resource_pattern_type == PatternType::Match.code()
+        || acl.operation == Operation::Any.code()
+        || acl.permission_type == PermissionType::Any.code()
 }
 
 fn refused(

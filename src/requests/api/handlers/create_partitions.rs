@@ -9,19 +9,19 @@ use crate::api::context::Call;
 use crate::api::{forward, permissions, schemas, topic_rules};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-    CreatePartitionsTopicResult,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 
 /// The first version in which requests beyond a quota are refused (KIP-599). In earlier ones the client is throttled
 /// afterwards.
 const STRICT_SINCE: i16 = 3;
 
+/// Refuses the topics that the caller may not change, the schema registry's topic, and those that
+/// would break a rule. Forwards the others to the controller.
 pub(crate) async fn handle(
     call: Call,
-    request: CreatePartitionsRequest,
+    mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let mut request = request;
     let mut denied = take_denied(&call, &mut request).await;
     if let Some((protected, error)) = schemas::protection::protected(&call.context) {
         let taken = request.topics.extract_if(.., |topic| *topic.name == *protected.name);
@@ -36,38 +36,42 @@ pub(crate) async fn handle(
     if request.topics.is_empty() && !denied.is_empty() {
         return CreatePartitionsResponse { results: denied, ..Default::default() };
     }
+
     let timeout_ms = Some(request.timeout_ms);
     let mutations = call.mutations(STRICT_SINCE);
-    let asked = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;
-    let mut response = asked.unwrap_or_else(|code| refused(request, code));
+    let answer = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;
+    let mut response = answer.unwrap_or_else(|code| refused(request, code));
     call.charge_mutations(mutations.as_deref(), &mut response.throttle_time_ms);
     response.results.extend(denied);
     response
 }
 
-/// Removes the topics that the caller may not change. Duplicates stay, and are refused later.
+/// Removes the topics that the caller may not change, and returns their results. Duplicates stay,
+/// and are refused by the controller.
 async fn take_denied(
     call: &Call,
     request: &mut CreatePartitionsRequest,
 ) -> Vec<CreatePartitionsTopicResult> {
-    let mut named: HashMap<String, usize> = HashMap::new();
+    let mut occurrences: HashMap<String, usize> = HashMap::new();
     for topic in &request.topics {
-        *named.entry(topic.name.clone()).or_default() += 1;
+        *occurrences.entry(topic.name.clone()).or_default() += 1;
     }
     let names = request
         .topics
         .iter()
         .map(|topic| topic.name.as_str())
-        .filter(|name| named.get(*name) == Some(&1));
+        .filter(|name| occurrences.get(*name) == Some(&1));
     let denied = call.denied(&permissions::CREATE_PARTITIONS, names).await;
-    let is_denied = |topic: &mut CreatePartitionsTopic| denied.contains(&topic.name);
-    let denied = request.topics.extract_if(.., is_denied);
-    let result = |topic: CreatePartitionsTopic| CreatePartitionsTopicResult {
-        name: topic.name,
-        error_code: permissions::CREATE_PARTITIONS.error.code(),
-        ..Default::default()
-    };
-    denied.map(result).collect()
+
+    request
+        .topics
+        .extract_if(.., |topic| denied.contains(&topic.name))
+        .map(|topic| CreatePartitionsTopicResult {
+            name: topic.name,
+            error_code: permissions::CREATE_PARTITIONS.error.code(),
+            ..Default::default()
+        })
+        .collect()
 }
 
 fn refused(request: CreatePartitionsRequest, code: ErrorCode) -> CreatePartitionsResponse {

@@ -16,25 +16,29 @@ use crate::api::{forward, permissions, topic_rules, undo};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{
-    CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+    CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 
 /// The first version in which requests beyond a quota are refused (KIP-599). In earlier ones the client is throttled
 /// afterwards.
 const STRICT_SINCE: i16 = 6;
 
-pub(crate) async fn handle(call: Call, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let (mut request, denied) = granted(&call, request).await;
+/// Refuses the topics that this node can tell must not be created, and forwards the others to the
+/// controller.
+pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> CreateTopicsResponse {
+    let denied = take_denied(&call, &mut request).await;
     // Asked first: a check that gets no answer ends the request, which must not have created anything by then.
     let names = request.topics.iter().map(|topic| (topic.name.as_str(), 1));
-    call.look_ahead(&permissions::CREATE_TOPICS_CONFIGS, names).await;
-    let unlawful = undo::refuse_sources(&call, &mut request).await;
-    let unfit = refuse_diskless(&call, &mut request).await;
-    let breaking = topic_rules::refuse_topics(&call.context, &mut request).await;
+    call.prefetch_decisions(&permissions::CREATE_TOPICS_CONFIGS, names).await;
+
+    let refused_restores = undo::refuse_sources(&call, &mut request).await;
+    let refused_diskless = refuse_diskless(&call, &mut request).await;
+    let refused_by_rules = topic_rules::refuse_topics(&call.context, &mut request).await;
+
     let mut response = create(&call, request).await;
-    response.topics.extend(breaking);
-    response.topics.extend(unfit);
-    response.topics.extend(unlawful);
+    response.topics.extend(refused_by_rules);
+    response.topics.extend(refused_diskless);
+    response.topics.extend(refused_restores);
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
         if !call.may(&permissions::CREATE_TOPICS_CONFIGS, &topic.name).await {
             hide_configs(topic);
@@ -50,47 +54,48 @@ pub(crate) async fn handle(call: Call, request: CreateTopicsRequest) -> CreateTo
 }
 
 async fn create(call: &Call, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    if request.topics.is_empty() && call.is_guarded() {
+    if request.topics.is_empty() && call.has_authorizer() {
         return CreateTopicsResponse::default();
     }
     let timeout_ms = Some(request.timeout_ms);
     let mutations = call.mutations(STRICT_SINCE);
-    let asked = forward::ask_bounded(call, request.clone(), timeout_ms, mutations.clone()).await;
-    let mut response = asked.unwrap_or_else(|code| refused(&request, code));
+    let answer = forward::ask_bounded(call, request.clone(), timeout_ms, mutations.clone()).await;
+    let mut response = answer.unwrap_or_else(|code| refused(&request, code));
     call.charge_mutations(mutations.as_deref(), &mut response.throttle_time_ms);
     response
 }
 
-/// Removes the topics that the caller may not create. Invalid names and duplicates stay, and are refused later.
-async fn granted(
-    call: &Call,
-    mut request: CreateTopicsRequest,
-) -> (CreateTopicsRequest, Vec<String>) {
+/// Removes the topics that the caller may not create, and returns their names. Duplicates and the
+/// name of the metadata topic stay, and are refused by the controller.
+async fn take_denied(call: &Call, request: &mut CreateTopicsRequest) -> Vec<String> {
     if call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
-        return (request, Vec::new());
+        return Vec::new();
     }
-    let mut times: BTreeMap<String, usize> = BTreeMap::new();
+
+    let mut occurrences: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &request.topics {
-        *times.entry(topic.name.clone()).or_default() += 1;
+        *occurrences.entry(topic.name.clone()).or_default() += 1;
     }
     let names = request
         .topics
         .iter()
         .map(|topic| topic.name.as_str())
-        .filter(|name| *name != METADATA_TOPIC && times.get(*name) == Some(&1));
+        .filter(|name| *name != METADATA_TOPIC && occurrences.get(*name) == Some(&1));
     let denied = call.denied(&permissions::CREATE_TOPICS, names).await;
-    let is_denied = |topic: &mut CreatableTopic| denied.contains(&topic.name);
-    let denied = request.topics.extract_if(.., is_denied).map(|topic| topic.name).collect();
-    (request, denied)
+    request
+        .topics
+        .extract_if(.., |topic| denied.contains(&topic.name))
+        .map(|topic| topic.name)
+        .collect()
 }
 
-/// Removes the topic's settings from a result if the caller may not see them.
+/// Removes the topic's settings from a result, for a caller who may not see them.
 fn hide_configs(topic: &mut CreatableTopicResult) {
-    let untold = CreatableTopicResult::default();
+    let defaults = CreatableTopicResult::default();
     topic.topic_config_error_code = permissions::CREATE_TOPICS_CONFIGS.error.code();
-    topic.num_partitions = untold.num_partitions;
-    topic.replication_factor = untold.replication_factor;
-    topic.configs = untold.configs;
+    topic.num_partitions = defaults.num_partitions;
+    topic.replication_factor = defaults.replication_factor;
+    topic.configs = defaults.configs;
 }
 
 fn refused(request: &CreateTopicsRequest, code: ErrorCode) -> CreateTopicsResponse {

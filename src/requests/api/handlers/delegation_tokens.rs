@@ -1,8 +1,9 @@
 //! CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40), DescribeDelegationToken (41):
 //! tokens for authentication (KIP-48, KIP-373).
 //!
-//! Only an authenticated client may ask, and not with a token. Without `delegation.token.secret.key` there are no
-//! tokens. To create one for somebody else needs a permission. Its owner and its renewers may renew and end a token.
+//! Only an authenticated client may ask, and not one that has logged in with a token. Without
+//! `delegation.token.secret.key` there are no tokens. Creating a token for somebody else needs a
+//! permission. A token's owner and its renewers may renew and expire it.
 //!
 //! Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, _AUTH_DISABLED, _AUTHORIZATION_FAILED, _NOT_FOUND, _OWNER_MISMATCH and
 //! _EXPIRED; INVALID_PRINCIPAL_TYPE.
@@ -35,46 +36,53 @@ fn check_client(call: &Call) -> Result<(), ErrorCode> {
     // A broker has already checked the client of an enveloped request; this connection is that broker's.
     let is_enveloped = call.session.misdirected.is_some();
     let protocol = call.context.config.load().security_protocol(&call.session.listener);
-    let is_proved = is_enveloped
+    let is_authenticated = is_enveloped
         || match protocol {
             None | Some(SecurityProtocol::Plaintext) => false,
             Some(SecurityProtocol::Ssl) => *caller != Principal::anonymous(),
             Some(SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) => true,
         };
-    if is_proved && !caller.is_by_token() {
+    if is_authenticated && !caller.is_by_token() {
         Ok(())
     } else {
         Err(ErrorCode::DelegationTokenRequestNotAllowed)
     }
 }
 
+/// Checks that the caller may create the token of `request`, which will belong to `owner`.
+async fn check_creation(
+    call: &Call,
+    request: &CreateDelegationTokenRequest,
+    owner: &Principal,
+) -> Result<(), ErrorCode> {
+    check_client(call)?;
+    if owner != call.session.principal() {
+        call.check(&permissions::CREATE_TOKEN, owner.as_str()).await?;
+    }
+
+    // Such a token would hand out a group or a role, which takes the permission to change ACLs.
+    if is_group_or_role(owner.as_str()) && call.context.config.load().authorizer_groups_enable() {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+    if request.renewers.iter().any(|renewer| renewer.principal_type != Principal::USER) {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+    Ok(())
+}
+
+/// Has the controller create a token. An error response names the owner and the requester too, as
+/// in Kafka.
 pub(crate) async fn create(
     call: Call,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
     let caller = call.session.principal().clone();
     let owner = owner(&request, &caller);
-    let checked = async {
-        check_client(&call)?;
-        if owner != caller {
-            call.check(&permissions::CREATE_TOKEN, owner.as_str()).await?;
-        }
-        // Such a token would hand out a group or a role, which takes the permission to change ACLs.
-        if is_group_or_role(owner.as_str()) && call.context.config.load().authorizer_groups_enable()
-        {
-            return Err(ErrorCode::InvalidPrincipalType);
-        }
-        let mut renewers = request.renewers.iter();
-        if renewers.all(|renewer| renewer.principal_type == Principal::USER) {
-            Ok(())
-        } else {
-            Err(ErrorCode::InvalidPrincipalType)
-        }
-    };
-    let answer = match checked.await {
+    let answer = match check_creation(&call, &request, &owner).await {
         Ok(()) => forward::ask(&call, request, None).await,
         Err(code) => Err(code),
     };
+
     let mut response = answer.unwrap_or_else(|code| CreateDelegationTokenResponse {
         error_code: code.code(),
         principal_type: owner.kind().to_owned(),
@@ -93,6 +101,7 @@ pub(crate) async fn create(
     response
 }
 
+/// Has the controller extend the life of a token.
 pub(crate) async fn renew(
     call: Call,
     request: RenewDelegationTokenRequest,
@@ -108,7 +117,7 @@ pub(crate) async fn renew(
     })
 }
 
-/// Ends a token.
+/// Has the controller end a token, at once or at an earlier time than before.
 pub(crate) async fn expire(
     call: Call,
     request: ExpireDelegationTokenRequest,
@@ -142,31 +151,39 @@ pub(crate) async fn describe(
             owners.iter().map(|owner| Principal::new(&owner.principal_type, &owner.principal_name));
         names.collect::<Vec<_>>()
     });
+
     let caller = call.session.principal().as_str();
-    let may_see = async |token: &DelegationToken| {
-        let names = |user: &str| {
-            token.owner == user
-                || token.requester == user
-                || token.renewers.iter().any(|renewer| renewer == user)
-        };
-        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| names(owner.as_str())))
-            && (names(caller)
-                || call.may(&permissions::DESCRIBE_TOKEN, &token.token_id).await
-                || call.may(&permissions::DESCRIBE_TOKENS, &token.owner).await)
-    };
     let image = call.context.image();
     let mut tokens = Vec::new();
     for token in image.delegation_tokens.values() {
-        if may_see(token).await {
+        let is_requested = owners
+            .as_ref()
+            .is_none_or(|owners| owners.iter().any(|owner| involves(token, owner.as_str())));
+        if !is_requested {
+            continue;
+        }
+        let may_see = involves(token, caller)
+            || call.may(&permissions::DESCRIBE_TOKEN, &token.token_id).await
+            || call.may(&permissions::DESCRIBE_TOKENS, &token.owner).await;
+        if may_see {
             tokens.push(described(token, &key, call.version));
         }
     }
     Ok(DescribeDelegationTokenResponse { tokens, ..Default::default() })
 }
 
+/// Whether `user` is the owner, the requester or a renewer of `token`.
+fn involves(token: &DelegationToken, user: &str) -> bool {
+    token.owner == user
+        || token.requester == user
+        || token.renewers.iter().any(|renewer| renewer == user)
+}
+
+/// Describes `token` for a response of this `version`. `key` is the secret from which its password
+/// is derived.
 fn described(token: &DelegationToken, key: &str, version: i16) -> DescribedDelegationToken {
     let owner = Principal::of(&token.owner);
-    let requester = Some(Principal::of(&token.requester)).filter(|_| version >= 3);
+    let requester = (version >= 3).then(|| Principal::of(&token.requester));
     let renewers = token.renewers.iter().map(|renewer| Principal::of(renewer));
     DescribedDelegationToken {
         principal_type: owner.kind().to_owned(),

@@ -15,18 +15,23 @@ use vltava_protocol::wire::messages::delete_acls::{
 /// Starts the request. An undefined code for a type or an operation ends the connection.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: DeleteAclsRequest = decode(&call, reader)?;
-    let is_unset = |one: &DeleteAclsFilter| {
-        [one.resource_type_filter, one.pattern_type_filter, one.operation, one.permission_type]
-            .contains(&0)
+    let has_unknown_code = |filter: &DeleteAclsFilter| {
+        [
+            filter.resource_type_filter,
+            filter.pattern_type_filter,
+            filter.operation,
+            filter.permission_type,
+        ]
+        .contains(&0)
     };
-    if request.filters.iter().any(is_unset) {
+    if request.filters.iter().any(has_unknown_code) {
         return Err(Refusal::Nonsense("Filters contain UNKNOWN elements"));
     }
     Ok(run(call, request, delete))
 }
 
 async fn delete(call: Call, request: DeleteAclsRequest) -> DeleteAclsResponse {
-    if let Err(error) = call.check_whole(&permissions::DELETE_ACLS).await {
+    if let Err(error) = call.check_cluster_with_message(&permissions::DELETE_ACLS).await {
         return refused(&request, error.code, error.text());
     }
     if let Err(why) = call.check_has_acls("No Authorizer is configured.") {

@@ -28,21 +28,25 @@ use vltava_protocol::wire::messages::delete_records::{
 use vltava_replicas::partition::fitness::has_placeholder;
 use vltava_replicas::partition::replica::Replica;
 
-/// A partition whose leader has deleted the records before this offset.
+/// A replica that leads its partition, and the offset before which it has deleted the records.
 type Deleted = (Arc<Replica>, Offset);
 
+/// Checks all permissions, then deletes in all local logs, and then waits for the followers.
 pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+
     // Asked first: a check that gets no answer ends the request, which must not have deleted anything by then.
     let mut granted = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         granted.push(may_delete(&call, topic).await);
     }
+
     let mut deleted = Vec::with_capacity(request.topics.len());
     for (topic, granted) in request.topics.iter().zip(granted) {
         deleted.push(delete_in(&call, topic, granted).await);
     }
+
     // All leaders have deleted their records before this wait, so the followers of all partitions catch up in parallel.
     let mut response = DeleteRecordsResponse::default();
     for (topic, deleted) in request.topics.into_iter().zip(deleted) {
@@ -69,11 +73,13 @@ pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteR
 }
 
 async fn may_delete(call: &Call, topic: &DeleteRecordsTopic) -> bool {
-    call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len()).await
+    call.may_with_references(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len())
+        .await
         && call.check_schemas_topic(&permissions::LIFT_TAG, &topic.name).await.is_ok()
 }
 
-/// Deletes records of one topic in this node's logs.
+/// Deletes records of one topic in this node's logs. `granted` is the result of the topic's
+/// permission check.
 async fn delete_in(
     call: &Call,
     topic: &DeleteRecordsTopic,
@@ -95,6 +101,8 @@ async fn delete_in(
     deleted
 }
 
+/// Moves the start of a partition that this node leads to `offset`, and records that in the
+/// history.
 async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Deleted, ErrorCode> {
     let replica = call.context.replica(&id)?;
     replica.check_leader(NONE)?;
@@ -102,6 +110,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     if (config.compact && !config.delete) || replica.settings().is_mirrored {
         return Err(ErrorCode::PolicyViolation);
     }
+
     let view = replica.view().await?;
     let start = view.log_start_offset();
     let high_watermark = view.high_watermark();
@@ -109,23 +118,26 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     if offset < 0 || offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }
+
     let logs = call.context.logs.clone().ok_or(ErrorCode::NotLeaderOrFollower)?;
     let who = call.session.principal().to_string();
-    let own = replica.clone();
+    let same_replica = replica.clone();
     let now = call.context.partitions.deletions().stamp(&call.context.clock);
     let delete = move |log: &mut Log| {
         let deleted = log.delete_records_for(&who, offset, now);
-        logs.note(own.log_dir(), &own.name, || log.offsets());
+        logs.note(same_replica.log_dir(), &same_replica.name, || log.offsets());
         deleted
     };
-    let waits = replica.settings().log.undo.is_some();
-    let deleted = if waits {
+    // With undo, the deletion writes a note to the disk, and must not block the partition's thread.
+    let may_block = replica.settings().log.undo.is_some();
+    let deleted = if may_block {
         replica.with_log_blocking(delete).await?
     } else {
         replica.with_log(delete).await?
     };
     deleted.map_err(|error| error.code())?;
-    // Kafka Streams empties such topics all the time.
+
+    // Kafka Streams empties its repartition topics all the time, which would flood the history.
     if offset > start && !replica.name.topic.ends_with("-repartition") {
         let text = format!("deleted the records from offset {start} to {}", offset - 1);
         call.record_change(Kind::Data.event(text).of_partition(&replica.name.topic, id.partition));
@@ -140,12 +152,15 @@ async fn until_gone(
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     replica.store_start(call.context.logs.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?).await?;
-    // A replica that yields outside of the in-sync set may not fetch, so it counts as down.
+    // A replica that yields (`partition::fitness`) may not fetch while it is out of sync, so it
+    // counts as down.
     let is_alive = |node| {
         let image = call.context.image();
         let partition = image.topics.partition_by_id(replica.id.topic_id, replica.id.partition);
         image.cluster.is_alive(node)
-            && partition.is_none_or(|it| it.is_in_sync(node) || !has_placeholder(it, node))
+            && partition.is_none_or(|partition| {
+                partition.is_in_sync(node) || !has_placeholder(partition, node)
+            })
     };
     replica.until_deleted(offset, deadline, is_alive).await
 }

@@ -14,10 +14,10 @@ use vltava_protocol::wire::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
     DeleteShareGroupOffsetsResponseTopic,
 };
-use vltava_protocol::wire::messages::delete_share_group_state::{
-    DeleteShareGroupStateRequest, DeleteStateResult,
-};
+use vltava_protocol::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;
 
+/// Deletes the group's offsets in the topics that the caller may read, and records that in the
+/// history.
 pub(crate) async fn handle(
     call: Call,
     mut request: DeleteShareGroupOffsetsRequest,
@@ -26,16 +26,18 @@ pub(crate) async fn handle(
         return Err(ErrorCode::UnsupportedVersion.into());
     }
     call.check(&permissions::DELETE_SHARE_OFFSETS, &request.group_id).await?;
+
     let mut denied = Vec::new();
     for topic in std::mem::take(&mut request.topics) {
         match call.check(&permissions::DELETE_SHARE_OFFSETS_TOPIC, &topic.topic_name).await {
             Ok(()) => request.topics.push(topic),
-            Err(code) => denied.push(answer(&topic.topic_name, TopicId::ZERO, code)),
+            Err(code) => denied.push(topic_result(&topic.topic_name, TopicId::ZERO, code)),
         }
     }
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }
+
     let group_id = request.group_id.clone();
     let reply = ask(&call.context, &group_id, ShareRequest::DeleteOffsets(request)).await?;
     let ShareReply::DeleteOffsets { mut response, delete } = reply else {
@@ -44,8 +46,9 @@ pub(crate) async fn handle(
     if let Some(request) = delete {
         response.responses.splice(..0, delete_offsets(&call.context, request).await);
     }
+
     if response.error_code == 0 {
-        for topic in response.responses.iter().filter(|it| it.error_code == 0) {
+        for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
             call.record_change(
                 Kind::Data
                     .event("deleted the offsets")
@@ -66,31 +69,42 @@ async fn delete_offsets(
     let group_id = request.group_id.clone();
     let image = context.image();
     let results = delete_states(context, request).await;
-    let is_told = tell(context, &group_id, &results).await;
-    let topic = |(topic_id, code): &(TopicId, ErrorCode)| {
-        let name = image.topics.name(*topic_id).map(|name| &**name).unwrap_or_default();
-        let code = match (*code, &is_told) {
-            (ErrorCode::None, Err(code)) => *code,
-            (code, _) => code,
-        };
-        answer(name, *topic_id, code)
-    };
-    results.iter().map(topic).collect()
+    let reported = report_deletions(context, &group_id, &results).await;
+
+    results
+        .iter()
+        .map(|&(topic_id, code)| {
+            let name = image.topics.name(topic_id).map(|name| &**name).unwrap_or_default();
+            // A deletion that the group has not heard of counts as failed.
+            let code = match reported {
+                Err(error) if code == ErrorCode::None => error,
+                _ => code,
+            };
+            topic_result(name, topic_id, code)
+        })
+        .collect()
 }
 
-/// Has the share coordinator delete state. Returns the result of each topic.
+/// Has the share coordinator delete state. Returns for each topic the first error of its
+/// partitions, if any.
 pub(in crate::api) async fn delete_states(
     context: &Context,
     request: DeleteShareGroupStateRequest,
 ) -> Vec<(TopicId, ErrorCode)> {
     let response = context.share_persister.delete(request).await;
-    let result = |topic: &DeleteStateResult| {
-        let mut codes = topic.partitions.iter().map(|partition| partition.error_code);
-        let refusal = codes.find(|code| *code != 0).map(ErrorCode::from_code);
-        let code = refusal.map(|code| code.unwrap_or(ErrorCode::UnknownServerError));
-        (topic.topic_id, code.unwrap_or(ErrorCode::None))
-    };
-    response.results.iter().map(result).collect()
+    response
+        .results
+        .iter()
+        .map(|topic| {
+            let code = match topic.partitions.iter().find(|partition| partition.error_code != 0) {
+                Some(failed) => {
+                    ErrorCode::from_code(failed.error_code).unwrap_or(ErrorCode::UnknownServerError)
+                }
+                None => ErrorCode::None,
+            };
+            (topic.topic_id, code)
+        })
+        .collect()
 }
 
 /// Whether this result means that the topic has no share state left. The coordinator drops deleted topics itself.
@@ -99,21 +113,22 @@ pub(in crate::api) const fn is_gone(code: ErrorCode) -> bool {
 }
 
 /// Tells the group which topics have no state any more.
-pub(in crate::api) async fn tell(
+pub(in crate::api) async fn report_deletions(
     context: &Context,
     group_id: &str,
     results: &[(TopicId, ErrorCode)],
 ) -> Result<(), ErrorCode> {
-    let (deleted, kept): (Vec<_>, Vec<_>) = results.iter().partition(|(_, code)| is_gone(*code));
-    let topics = |results: Vec<(TopicId, ErrorCode)>| results.iter().map(|(id, _)| *id).collect();
-    let group_id = group_id.to_owned();
-    let deleted = topics(deleted);
-    let kept = topics(kept);
-    let told = ShareRequest::OffsetsDeleted { group_id: group_id.clone(), deleted, kept };
-    ask(context, &group_id, told).await.map(drop)
+    let deleted = results.iter().filter(|(_, code)| is_gone(*code)).map(|(id, _)| *id).collect();
+    let kept = results.iter().filter(|(_, code)| !is_gone(*code)).map(|(id, _)| *id).collect();
+    let request = ShareRequest::OffsetsDeleted { group_id: group_id.to_owned(), deleted, kept };
+    ask(context, group_id, request).await.map(drop)
 }
 
-fn answer(name: &str, topic_id: TopicId, code: ErrorCode) -> DeleteShareGroupOffsetsResponseTopic {
+fn topic_result(
+    name: &str,
+    topic_id: TopicId,
+    code: ErrorCode,
+) -> DeleteShareGroupOffsetsResponseTopic {
     DeleteShareGroupOffsetsResponseTopic {
         topic_name: name.into(),
         topic_id,

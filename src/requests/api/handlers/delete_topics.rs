@@ -21,9 +21,11 @@ use vltava_protocol::wire::messages::delete_topics::{
 /// afterwards.
 const STRICT_SINCE: i16 = 5;
 
-pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let mut request = request;
+/// Refuses the topics that the caller may not delete and the schema registry's topic, and forwards
+/// the others.
+pub(crate) async fn handle(call: Call, mut request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let mut denied = Vec::new();
+    // If deletion is disabled, the controller refuses all topics, whatever the permissions are.
     let enabled = call.context.config.load().delete_topic_enable();
     if enabled && !call.may_cluster(&permissions::DELETE_ANY_TOPIC).await {
         denied = take_denied(&call, &mut request).await;
@@ -32,10 +34,11 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
         }
     }
     denied.extend(take_protected(&call, &mut request));
+
     let timeout_ms = Some(request.timeout_ms);
     let mutations = call.mutations(STRICT_SINCE);
-    let asked = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;
-    let mut response = asked.unwrap_or_else(|code| refused(request, code));
+    let answer = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;
+    let mut response = answer.unwrap_or_else(|code| refused(request, code));
     call.charge_mutations(mutations.as_deref(), &mut response.throttle_time_ms);
     response.responses.extend(denied);
     response
@@ -44,44 +47,53 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
 /// Removes the schema registry's topic from the request, and returns the error for it.
 fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<DeletableTopicResult> {
     let (schemas, error) = protection::protected(&call.context)?;
-    let count = |request: &DeleteTopicsRequest| request.topic_names.len() + request.topics.len();
-    let before = count(request);
+    let count_before = request.topic_names.len() + request.topics.len();
     request.topic_names.retain(|name| **name != *schemas.name);
-    request
-        .topics
-        .retain(|one| one.topic_id != schemas.id && one.name.as_deref() != Some(&*schemas.name));
+    request.topics.retain(|topic| {
+        topic.topic_id != schemas.id && topic.name.as_deref() != Some(&*schemas.name)
+    });
+    if request.topic_names.len() + request.topics.len() == count_before {
+        return None;
+    }
+
     let denial = denial(Some(schemas.name.to_string()), schemas.id, error.code);
-    (count(request) < before)
-        .then_some(DeletableTopicResult { error_message: error.message, ..denial })
+    Some(DeletableTopicResult { error_message: error.message, ..denial })
 }
 
 /// Removes the topics that the caller may not delete from the request, and returns their errors. Invalid entries stay,
 /// and are refused later.
 async fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableTopicResult> {
     let image = call.context.image();
-    let mut times: BTreeMap<(Option<String>, Uuid), usize> = BTreeMap::new();
+    let mut occurrences: BTreeMap<(Option<String>, Uuid), usize> = BTreeMap::new();
     let by_name = request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
     let by_either = request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
     for topic in by_name.chain(by_either) {
-        *times.entry(topic).or_default() += 1;
+        *occurrences.entry(topic).or_default() += 1;
     }
-    let once = |name: Option<&str>, id: Uuid| times.get(&(name.map(str::to_owned), id)) == Some(&1);
+    let is_named_once =
+        |name: Option<&str>, id: Uuid| occurrences.get(&(name.map(str::to_owned), id)) == Some(&1);
+
+    // Requests before version 6 have `topic_names`, and later ones `topics`.
     let mut denied = Vec::new();
     for name in std::mem::take(&mut request.topic_names) {
-        let error =
-            if once(Some(&name), Uuid::ZERO) { deny_name(call, &image, &name).await } else { None };
+        let error = if is_named_once(Some(&name), Uuid::ZERO) {
+            deny_name(call, &image, &name).await
+        } else {
+            None
+        };
         match error {
             Some(error) => denied.push(error),
             None => request.topic_names.push(name),
         }
     }
+
     for topic in std::mem::take(&mut request.topics) {
         let id = topic.topic_id;
         let error = match topic.name.as_deref() {
-            Some(name) if id.is_zero() && once(Some(name), id) => {
+            Some(name) if id.is_zero() && is_named_once(Some(name), id) => {
                 deny_name(call, &image, name).await
             }
-            None if !id.is_zero() && once(None, id) => deny_id(call, &image, id).await,
+            None if !id.is_zero() && is_named_once(None, id) => deny_id(call, &image, id).await,
             _ => None,
         };
         match error {
@@ -92,8 +104,10 @@ async fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<Dele
     denied
 }
 
-/// The error for a topic that the caller named but may not delete. A topic that is missing in the image counts as
-/// unknown if the caller could see it: the controller may know it already, and would delete it for anybody.
+/// Returns the error for a topic that the caller has named but may not delete.
+///
+/// If the caller may see the topic and the image lacks it, the error is "unknown topic". It cannot
+/// be left to the controller, which may know the topic already, and would delete it for anybody.
 async fn deny_name(call: &Call, image: &Image, name: &str) -> Option<DeletableTopicResult> {
     let code = match may_delete(call, name).await {
         (true, true) => return None,
@@ -109,8 +123,11 @@ async fn deny_id(call: &Call, image: &Image, id: Uuid) -> Option<DeletableTopicR
         return Some(denial(None, id, ErrorCode::UnknownTopicId));
     };
     let (sees, deletes) = may_delete(call, name).await;
+    if deletes {
+        return None;
+    }
     let name = sees.then(|| name.to_string());
-    (!deletes).then(|| denial(name, id, permissions::DELETE_TOPICS.error))
+    Some(denial(name, id, permissions::DELETE_TOPICS.error))
 }
 
 /// Whether the caller may see the topic, and whether it may delete it.
@@ -131,11 +148,13 @@ fn denial(name: Option<String>, topic_id: Uuid, code: ErrorCode) -> DeletableTop
 }
 
 fn refused(request: DeleteTopicsRequest, code: ErrorCode) -> DeleteTopicsResponse {
-    let result = |(name, topic_id)| denial(name, topic_id, code);
     let by_name = request.topic_names.into_iter().map(|name| (Some(name), Uuid::ZERO));
     let by_either = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));
     DeleteTopicsResponse {
-        responses: by_name.chain(by_either).map(result).collect(),
+        responses: by_name
+            .chain(by_either)
+            .map(|(name, topic_id)| denial(name, topic_id, code))
+            .collect(),
         ..Default::default()
     }
 }

@@ -22,20 +22,20 @@ use vltava_security::vocabulary::{Operation, PatternType, PermissionType, Resour
 /// Starts the request. An undefined code for a type or an operation ends the connection.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: DescribeAclsRequest = decode(&call, reader)?;
-    let numbers = [
+    let codes = [
         request.resource_type_filter,
         request.pattern_type_filter,
         request.operation,
         request.permission_type,
     ];
-    if numbers.contains(&0) {
+    if codes.contains(&0) {
         return Err(Refusal::Nonsense("DescribeAclsRequest contains UNKNOWN elements"));
     }
     Ok(run(call, request, describe))
 }
 
 async fn describe(call: Call, request: DescribeAclsRequest) -> DescribeAclsResponse {
-    if let Err(error) = call.check_whole(&permissions::DESCRIBE_ACLS).await {
+    if let Err(error) = call.check_cluster_with_message(&permissions::DESCRIBE_ACLS).await {
         return refused(error.code, error.text());
     }
     if let Err(why) = call.check_has_acls("No Authorizer is configured on the broker") {
@@ -54,6 +54,7 @@ fn refused(code: ErrorCode, message: &str) -> DescribeAclsResponse {
     }
 }
 
+/// The filter of a request, or `None` if it has an unknown type or operation.
 fn filter(request: DescribeAclsRequest) -> Option<AclFilter> {
     Some(AclFilter {
         resource_type: ResourceType::from_code(request.resource_type_filter)?,
@@ -66,30 +67,31 @@ fn filter(request: DescribeAclsRequest) -> Option<AclFilter> {
     })
 }
 
-/// The matching entries, by resource.
+/// The entries that match `filter`, grouped by resource and sorted.
 fn matching(acls: &AclsImage, filter: &AclFilter) -> Vec<DescribeAclsResource> {
-    let mut found: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
+    let mut by_resource: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
     for acl in filter.find(acls).into_values() {
         let resource = (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type);
-        found.entry(resource).or_default().push(acl);
+        by_resource.entry(resource).or_default().push(acl);
     }
-    let entry = |acl: &Acl| AclDescription {
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation,
-        permission_type: acl.permission_type,
-        ..Default::default()
-    };
-    let resource =
-        |((resource_type, name, pattern_type), mut acls): ((i8, &str, i8), Vec<&Acl>)| {
-            acls.sort_unstable();
-            DescribeAclsResource {
-                resource_type,
-                resource_name: name.to_owned(),
-                pattern_type,
-                acls: acls.into_iter().map(entry).collect(),
-                ..Default::default()
-            }
-        };
-    found.into_iter().map(resource).collect()
+
+    let mut resources = Vec::with_capacity(by_resource.len());
+    for ((resource_type, name, pattern_type), mut acls) in by_resource {
+        acls.sort_unstable();
+        let acls = acls.into_iter().map(|acl| AclDescription {
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+            ..Default::default()
+        });
+        resources.push(DescribeAclsResource {
+            resource_type,
+            resource_name: name.to_owned(),
+            pattern_type,
+            acls: acls.collect(),
+            ..Default::default()
+        });
+    }
+    resources
 }

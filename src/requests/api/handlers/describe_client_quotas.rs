@@ -55,7 +55,7 @@ fn refused(error: &ApiError) -> DescribeClientQuotasResponse {
     }
 }
 
-/// Checks the filter, with Kafka's errors in Kafka's order.
+/// Parses the filter of a request. The errors are Kafka's, in Kafka's order.
 fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
     let invalid = |why: String| ApiError::new(ErrorCode::InvalidRequest, why);
     let mut wanted = Wanted::new();
@@ -71,8 +71,9 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
             let why = format!("Unsupported entity type {kind}");
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, why));
         }
+
         let name = component.r#match.as_deref();
-        let must = match (component.match_type, name) {
+        let required_name = match (component.match_type, name) {
             (EXACT, Some(name)) => Some(Some(name)),
             (EXACT, None) => {
                 let why = "A filter for an exact name needs that name.";
@@ -89,8 +90,9 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
             }
             (other, _) => return Err(invalid(format!("Unknown match type {other}"))),
         };
-        wanted.insert(kind, must);
+        wanted.insert(kind, required_name);
     }
+
     if wanted.contains_key(keys::IP) && wanted.len() > 1 {
         return Err(invalid(
             "Invalid entity filter component combination: ask for addresses, or for users and clients."
@@ -100,37 +102,44 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
     Ok(wanted)
 }
 
+/// The entities that match the filter, with their quotas. With `strict`, an entity may have no
+/// further types.
 fn matching(quotas: &ClientQuotasImage, wanted: &Wanted<'_>, strict: bool) -> Vec<EntryData> {
-    let fits = |entity: &QuotaEntity| {
-        let has = |(kind, must): (&&str, &Option<Option<&str>>)| {
-            let name = entity.get(*kind);
-            name.is_some_and(|name| must.is_none_or(|must| must == name.as_deref()))
-        };
-        (!strict || entity.len() == wanted.len()) && wanted.iter().all(has)
-    };
     quotas
         .iter()
-        .filter(|(entity, _)| fits(entity))
-        .map(|(entity, map)| shown(entity, map))
+        .filter(|(entity, _)| {
+            (!strict || entity.len() == wanted.len()) && has_all_parts(entity, wanted)
+        })
+        .map(|(entity, map)| describe_entity(entity, map))
         .collect()
 }
 
-fn shown(entity: &QuotaEntity, quotas: &QuotaMap) -> EntryData {
-    let part = |(kind, name): (&String, &Option<String>)| EntityData {
+/// Whether `entity` has each type of the filter, with the name that the filter requires.
+fn has_all_parts(entity: &QuotaEntity, wanted: &Wanted<'_>) -> bool {
+    wanted.iter().all(|(kind, required_name)| {
+        entity
+            .get(*kind)
+            .is_some_and(|name| required_name.is_none_or(|required| required == name.as_deref()))
+    })
+}
+
+fn describe_entity(entity: &QuotaEntity, quotas: &QuotaMap) -> EntryData {
+    let parts = entity.iter().map(|(kind, name)| EntityData {
         entity_type: kind.clone(),
         entity_name: name.clone(),
         ..Default::default()
-    };
-    let value = |(key, value): (&String, &f64)| ValueData {
-        key: key.clone(),
-        value: *value,
-        ..Default::default()
-    };
+    });
+    let mut values: Vec<_> = quotas
+        .iter()
+        .map(|(key, value)| ValueData { key: key.clone(), value: *value, ..Default::default() })
+        .collect();
+
     // Kafka's order for quotas that were set together: it copies a default hash map into one that grows from nothing.
-    let mut values: Vec<_> = quotas.iter().map(value).collect();
     let capacities = [0, 16].map(|initial| java::table_capacity(initial, values.len()));
-    values.sort_by_key(|one| capacities.map(|size| java::bucket(java::hash_code(&one.key), size)));
-    EntryData { entity: entity.iter().map(part).collect(), values, ..Default::default() }
+    values.sort_by_key(|value| {
+        capacities.map(|size| java::bucket(java::hash_code(&value.key), size))
+    });
+    EntryData { entity: parts.collect(), values, ..Default::default() }
 }
 
 #[cfg(test)]
@@ -150,7 +159,7 @@ mod tests {
     fn values_come_in_the_order_of_kafka() {
         let keys = ["request_percentage", "producer_byte_rate"];
         let quotas = keys.into_iter().map(|key| (key.to_owned(), 1.0)).collect();
-        let values = shown(&QuotaEntity::default(), &quotas).values;
+        let values = describe_entity(&QuotaEntity::default(), &quotas).values;
         assert_eq!(values.iter().map(|one| one.key.as_str()).collect::<Vec<_>>(), keys);
     }
 

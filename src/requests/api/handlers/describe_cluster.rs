@@ -23,47 +23,35 @@ use vltava_protocol::wire::messages::describe_cluster::{
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
+/// Lists the brokers on a broker's listener, and the controllers on a controller's.
 pub(crate) async fn handle(
     call: Call,
     request: DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse, ApiError> {
     if call.session.kind == ListenerKind::Controller {
-        call.check_whole(&permissions::DESCRIBE_CONTROLLERS).await?;
+        call.check_cluster_with_message(&permissions::DESCRIBE_CONTROLLERS).await?;
     }
+
     let endpoint_type = if call.version >= 1 { request.endpoint_type } else { BROKERS };
     let served = match call.session.kind {
         ListenerKind::Broker => BROKERS,
         ListenerKind::Controller => CONTROLLERS,
     };
     if endpoint_type != served {
-        let known = matches!(endpoint_type, BROKERS | CONTROLLERS);
-        let code = match known {
-            _ if call.version == 0 => ErrorCode::InvalidRequest,
-            true => ErrorCode::MismatchedEndpointType,
-            false => ErrorCode::UnsupportedEndpointType,
-        };
-        let word = |kind| if kind == BROKERS { "BROKER" } else { "CONTROLLER" };
-        let why = if known {
-            format!(
-                "The request was sent to an endpoint of type {}, but we wanted an endpoint of type {}",
-                word(served),
-                word(endpoint_type)
-            )
-        } else {
-            format!("Unsupported endpoint type {endpoint_type}")
-        };
-        return Err(ApiError::new(code, why));
+        return Err(wrong_endpoint_type(call.version, served, endpoint_type));
     }
+
     let image = call.context.image();
-    if served == CONTROLLERS && lacks_controllers(&image) && !is_ours(&call, &request) {
+    if served == CONTROLLERS && lacks_controllers(&image) && !is_from_vltava(&call, &request) {
         let why =
             "bootstrap.controllers needs metadata.version 3.7-IV0 or later. Ask a broker instead.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, why));
     }
+
     let (brokers, controller_id) = match call.session.kind {
         ListenerKind::Broker => (
             brokers(&image, &call.session.listener, request.include_fenced_brokers),
-            Some(call.context.some_controller()),
+            Some(call.context.advertised_controller()),
         ),
         ListenerKind::Controller => (
             controllers(&image, &call.session.listener),
@@ -71,7 +59,9 @@ pub(crate) async fn handle(
         ),
     };
     // The endpoints of a new leader may not be known yet.
-    let controller_id = controller_id.filter(|id| brokers.iter().any(|one| one.broker_id == *id));
+    let controller_id =
+        controller_id.filter(|id| brokers.iter().any(|broker| broker.broker_id == *id));
+
     let operations = if request.include_cluster_authorized_operations {
         call.cluster_operations(&permissions::DESCRIBE_CLUSTER).await
     } else {
@@ -91,6 +81,23 @@ pub(crate) async fn handle(
     Ok(response)
 }
 
+/// The error for a request that asks for another endpoint type than the listener serves.
+fn wrong_endpoint_type(version: i16, served: i8, requested: i8) -> ApiError {
+    let (code, why) = if matches!(requested, BROKERS | CONTROLLERS) {
+        let word = |kind| if kind == BROKERS { "BROKER" } else { "CONTROLLER" };
+        let why = format!(
+            "The request was sent to an endpoint of type {}, but we wanted an endpoint of type {}",
+            word(served),
+            word(requested)
+        );
+        (ErrorCode::MismatchedEndpointType, why)
+    } else {
+        (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {requested}"))
+    };
+    // Version 0 has neither of these codes.
+    ApiError::new(if version == 0 { ErrorCode::InvalidRequest } else { code }, why)
+}
+
 /// Whether the metadata version is known, and too old for registrations of controllers.
 fn lacks_controllers(image: &Image) -> bool {
     image.features.level(METADATA_VERSION) > 0
@@ -98,7 +105,7 @@ fn lacks_controllers(image: &Image) -> bool {
 }
 
 /// Whether a node or a tool of Vltava asks. These do without the list, and stay with the controller that they know.
-fn is_ours(call: &Call, request: &DescribeClusterRequest) -> bool {
+fn is_from_vltava(call: &Call, request: &DescribeClusterRequest) -> bool {
     request.unknown_tags.get(tag::MEMBERSHIP).is_some()
         || call.session.software.get().is_some_and(|(name, _)| name == identity::SOFTWARE)
 }
@@ -106,50 +113,61 @@ fn is_ours(call: &Call, request: &DescribeClusterRequest) -> bool {
 /// The report for another node, which is about to format its disk or to stop.
 fn membership(call: &Call) -> Report {
     let quorum = &call.context.quorum;
-    let voters = quorum.voters();
     // Clients of a broker's listener need no permission here, and learn nothing about the controllers.
-    let voters = voters
-        .iter()
-        .filter(|_| call.session.kind == ListenerKind::Controller)
-        .filter_map(|voter| {
+    let mut voters = Vec::new();
+    if call.session.kind == ListenerKind::Controller {
+        for voter in quorum.voters().iter() {
+            let Some(endpoint) = voter.at(quorum.listener()) else { continue };
             let key = voter.key;
-            let at = voter.at(quorum.listener())?;
-            Some(format!("{}@{}:{}", key.id, host_port(&at.host, at.port), key.directory_id))
-        });
+            voters.push(format!(
+                "{}@{}:{}",
+                key.id,
+                host_port(&endpoint.host, endpoint.port),
+                key.directory_id
+            ));
+        }
+    }
+
     Report {
         stage: call.context.stage.lock().clone(),
         has_leader: quorum.hears_leader(),
         is_joining: quorum.is_joining(),
         is_disputed: quorum.stranger().is_some() && call.context.image.load().topics.is_empty(),
-        voters: voters.collect::<Vec<_>>().join(","),
+        voters: voters.join(","),
     }
 }
 
+/// The brokers that have `listener`, with their addresses on it.
 fn brokers(image: &Image, listener: &str, fenced_too: bool) -> Vec<DescribeClusterBroker> {
     let shown = image.cluster.brokers.values().filter(|broker| fenced_too || !broker.fenced);
-    let row = |broker: &std::sync::Arc<vltava_metadata::cluster::BrokerRegistration>| {
-        let endpoint = broker.endpoint(listener)?;
-        Some(DescribeClusterBroker {
-            broker_id: broker.id,
-            host: endpoint.host.clone(),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.clone(),
-            is_fenced: broker.fenced,
-            ..Default::default()
+    shown
+        .filter_map(|broker| {
+            let endpoint = broker.endpoint(listener)?;
+            Some(DescribeClusterBroker {
+                broker_id: broker.id,
+                host: endpoint.host.clone(),
+                port: i32::from(endpoint.port),
+                rack: broker.rack.clone(),
+                is_fenced: broker.fenced,
+                ..Default::default()
+            })
         })
-    };
-    shown.filter_map(row).collect()
+        .collect()
 }
 
 fn controllers(image: &Image, listener: &str) -> Vec<DescribeClusterBroker> {
-    let row = |controller: &std::sync::Arc<vltava_metadata::cluster::ControllerRegistration>| {
-        let endpoint = controller.endpoint(listener)?;
-        Some(DescribeClusterBroker {
-            broker_id: controller.id,
-            host: endpoint.host.clone(),
-            port: i32::from(endpoint.port),
-            ..Default::default()
+    image
+        .cluster
+        .controllers
+        .values()
+        .filter_map(|controller| {
+            let endpoint = controller.endpoint(listener)?;
+            Some(DescribeClusterBroker {
+                broker_id: controller.id,
+                host: endpoint.host.clone(),
+                port: i32::from(endpoint.port),
+                ..Default::default()
+            })
         })
-    };
-    image.cluster.controllers.values().filter_map(row).collect()
+        .collect()
 }

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::HashSet;
 
-use crate::api::config_changes::{check_granted, current_config, meant};
+use crate::api::config_changes::{check_granted, current_config, normalize_id};
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
 use vltava_config::describe::{self, ConfigSource, Entry};
@@ -37,23 +37,37 @@ use vltava_runtime::logging;
 /// them, and the description of each takes kilobytes.
 const UNSET_MAX: usize = 2_000;
 
-pub(crate) async fn handle(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+/// The permissions for settings of the cluster, of a topic, and of a group.
+const PERMISSIONS: [&permissions::Permission; 3] = [
+    &permissions::DESCRIBE_CONFIGS,
+    &permissions::DESCRIBE_TOPIC_CONFIGS,
+    &permissions::DESCRIBE_GROUP_CONFIGS,
+];
+
+/// Describes each resource that the caller may see. A request about mirrors goes to the mirror
+/// service as a whole.
+pub(crate) async fn handle(
+    call: Call,
+    mut request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
         return call.context.mirrors.describe(&call, request).await;
     }
+
     let image = call.context.image();
     let config = current_config(&call.context, &image);
-    let mut request = request;
-    dedup::keep_first(&mut request.resources, |one| {
-        let (kind, name) = meant((one.resource_type, &one.resource_name));
+    dedup::keep_first(&mut request.resources, |resource| {
+        let (kind, name) = normalize_id((resource.resource_type, &resource.resource_name));
         (kind, name.map_err(str::to_owned))
     });
     let denied = take_denied(&call, &mut request).await;
     let mut response = answer(&View { config: &config, image: &image }, &request);
-    let is_of_node = |it: &DescribeConfigsResult| {
-        ResourceType(it.resource_type) == ResourceType::BROKER && it.error_code == 0
-    };
-    if request.unknown_tags.get(tag::RELEASE).is_some() && response.results.iter().any(is_of_node) {
+
+    // Tools ask for the node's release, and get it only if they may see the node's settings.
+    let describes_node = response.results.iter().any(|result| {
+        ResourceType(result.resource_type) == ResourceType::BROKER && result.error_code == 0
+    });
+    if request.unknown_tags.get(tag::RELEASE).is_some() && describes_node {
         response.unknown_tags.push(tag::RELEASE, env!("CARGO_PKG_VERSION").as_bytes());
     }
     response.results.extend(denied);
@@ -65,23 +79,15 @@ async fn take_denied(
     call: &Call,
     request: &mut DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResult> {
-    // An unknown resource type is an error of the whole request.
-    let known = |resource: &DescribeConfigsResource| {
-        ResourceType(resource.resource_type).name() != "UNKNOWN"
-    };
-    if !call.is_guarded() || !request.resources.iter().all(known) {
+    if !call.has_authorizer() || has_unknown_type(request) {
         return Vec::new();
     }
-    const ROWS: [&permissions::Permission; 3] = [
-        &permissions::DESCRIBE_CONFIGS,
-        &permissions::DESCRIBE_TOPIC_CONFIGS,
-        &permissions::DESCRIBE_GROUP_CONFIGS,
-    ];
+
     let mut denied = Vec::new();
     for resource in std::mem::take(&mut request.resources) {
         let resource_type = resource.resource_type;
         let name = resource.resource_name.as_str();
-        match check_granted(call, ROWS, (resource_type, name)).await {
+        match check_granted(call, PERMISSIONS, (resource_type, name)).await {
             Ok(()) => request.resources.push(resource),
             Err(error) => denied.push(DescribeConfigsResult {
                 error_code: error.code.code(),
@@ -95,61 +101,83 @@ async fn take_denied(
     denied
 }
 
+/// Whether a resource has an unknown type. That is an error of the whole request.
+fn has_unknown_type(request: &DescribeConfigsRequest) -> bool {
+    request
+        .resources
+        .iter()
+        .any(|resource| ResourceType(resource.resource_type).name() == "UNKNOWN")
+}
+
 /// The data from which settings are described.
 struct View<'a> {
     config: &'a Config,
     image: &'a Image,
 }
 
+/// Describes each resource of `request`. The permissions have been checked.
 fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
-    // An unknown resource type is an error of the whole request.
-    let known = |resource: &DescribeConfigsResource| {
-        ResourceType(resource.resource_type).name() != "UNKNOWN"
-    };
-    let sane = request.resources.iter().all(known);
-    // Most topics have no settings of their own.
-    let usual = LazyCell::new(|| describe::describe_topic(view.config, &Settings::new()));
-    let mut unset = 0;
-    let describe = |resource: &DescribeConfigsResource| {
+    let is_invalid = has_unknown_type(request);
+    // Most topics have no settings of their own, and share one description.
+    let default_topic = LazyCell::new(|| describe::describe_topic(view.config, &Settings::new()));
+    let mut unset_count = 0;
+
+    let mut results = Vec::with_capacity(request.resources.len());
+    for resource in &request.resources {
         let kind = ResourceType(resource.resource_type);
         let name = resource.resource_name.as_str();
         let is_unset = view.is_unset(kind, name);
-        unset += usize::from(is_unset);
-        let entries = match sane {
-            true if is_unset && unset > UNSET_MAX => {
-                let why = "Too many groups and client metrics subscriptions without settings in one request";
-                Err(invalid_request(why.to_owned()))
-            }
-            true if view.is_usual_topic(kind, name) => Ok(Cow::Borrowed(&usual[..])),
-            true => view.entries(kind, name).map(Cow::Owned),
-            false => {
-                Err(ApiError::new(ErrorCode::InvalidRequest, ErrorCode::InvalidRequest.message()))
-            }
+        unset_count += usize::from(is_unset);
+
+        let entries = if is_invalid {
+            Err(ApiError::new(ErrorCode::InvalidRequest, ErrorCode::InvalidRequest.message()))
+        } else if is_unset && unset_count > UNSET_MAX {
+            let why =
+                "Too many groups and client metrics subscriptions without settings in one request";
+            Err(invalid_request(why.to_owned()))
+        } else if view.is_default_topic(kind, name) {
+            Ok(Cow::Borrowed(&default_topic[..]))
+        } else {
+            view.entries(kind, name).map(Cow::Owned)
         };
+
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             ..Default::default()
         };
         match entries {
-            Ok(entries) => {
-                let wanted: HashSet<_> = resource.configuration_keys.iter().flatten().collect();
-                let wants_key =
-                    kind == ResourceType::TOPIC && wanted.iter().any(|key| *key == ENCRYPTION_KEY);
-                let inherited = wants_key.then(|| view.inherited_key(name)).flatten();
-                let is_wanted = |entry: &&Entry| wanted.is_empty() || wanted.contains(&entry.name);
-                let chosen = entries.iter().filter(is_wanted).cloned().chain(inherited);
-                result.configs = chosen.map(|entry| shown(entry, request)).collect();
-            }
+            Ok(entries) => result.configs = select_entries(view, request, resource, &entries),
             Err(error) => {
                 result.error_code = error.code.code();
                 result.error_message = Some(error.message.unwrap_or_default());
             }
         }
-        result
-    };
-    let results = request.resources.iter().map(describe).collect();
+        results.push(result);
+    }
     DescribeConfigsResponse { results, ..Default::default() }
+}
+
+/// Returns those of `entries` that `resource` names, or all if it names none.
+fn select_entries(
+    view: &View<'_>,
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    entries: &[Entry],
+) -> Vec<DescribeConfigsResourceResult> {
+    let wanted: HashSet<_> = resource.configuration_keys.iter().flatten().collect();
+    let wants_master_key = ResourceType(resource.resource_type) == ResourceType::TOPIC
+        && wanted.iter().any(|key| *key == ENCRYPTION_KEY);
+    let inherited =
+        if wants_master_key { view.inherited_key(&resource.resource_name) } else { None };
+
+    entries
+        .iter()
+        .filter(|entry| wanted.is_empty() || wanted.contains(&entry.name))
+        .cloned()
+        .chain(inherited)
+        .map(|entry| to_result(entry, request))
+        .collect()
 }
 
 impl View<'_> {
@@ -159,22 +187,25 @@ impl View<'_> {
             && self.image.configs.get(kind, name).is_none()
     }
 
-    fn is_usual_topic(&self, kind: ResourceType, name: &str) -> bool {
+    /// Whether the resource is an existing topic without settings of its own.
+    fn is_default_topic(&self, kind: ResourceType, name: &str) -> bool {
         kind == ResourceType::TOPIC
             && self.image.configs.topic(name).is_none()
             && self.image.topics.id(name).is_some()
     }
 
+    /// Lists all settings of a resource, after checking that this node can describe it.
     fn entries(&self, kind: ResourceType, name: &str) -> Result<Vec<Entry>, ApiError> {
         let none = Settings::new();
         let settings = self.image.configs.get(kind, name).map_or(&none, |settings| settings);
-        let named = |what: &str| {
+        let require_name = |what: &str| {
             if name.is_empty() {
                 Err(invalid_request(format!("{what} must not be empty")))
             } else {
                 Ok(())
             }
         };
+
         match kind {
             ResourceType::TOPIC => {
                 names::validate(name)?;
@@ -189,16 +220,16 @@ impl View<'_> {
                 Ok(describe::describe_broker(self.config))
             }
             ResourceType::BROKER_LOGGER => {
-                named("Broker id")?;
+                require_name("Broker id")?;
                 self.check_node(name, "")?;
                 Ok(describe::describe_loggers(&logging::levels()))
             }
             ResourceType::CLIENT_METRICS => {
-                named("Client metrics subscription name")?;
+                require_name("Client metrics subscription name")?;
                 Ok(describe::describe_client_metrics(settings))
             }
             _ => {
-                named("Group name")?;
+                require_name("Group name")?;
                 Ok(describe::describe_group(self.config, settings))
             }
         }
@@ -210,20 +241,22 @@ impl View<'_> {
         if self.image.configs.value(ResourceType::TOPIC, topic, ENCRYPTION_KEY).is_some() {
             return None;
         }
-        let of_brokers = Some(self.config.log_encryption_key()).filter(|key| !key.is_empty());
-        let key = master_key(of_brokers.or_else(|| former_master_key(self.image, topic))?)?;
+        let brokers_key = Some(self.config.log_encryption_key()).filter(|key| !key.is_empty());
+        let key = master_key(brokers_key.or_else(|| former_master_key(self.image, topic))?)?;
         let settings = Settings::from([(ENCRYPTION_KEY.to_owned(), key.to_owned())]);
         let mut entries = describe::describe_topic(self.config, &settings).into_iter();
         let entry = entries.find(|entry| entry.name == ENCRYPTION_KEY)?;
         Some(Entry { source: ConfigSource::StaticBroker, synonyms: Vec::new(), ..entry })
     }
 
-    fn check_node(&self, name: &str, or: &str) -> Result<(), ApiError> {
-        let own = self.config.node_id();
+    /// Checks that `name` is this node's id. `alternative` goes into Kafka's message, after the
+    /// expected id.
+    fn check_node(&self, name: &str, alternative: &str) -> Result<(), ApiError> {
+        let node_id = self.config.node_id();
         match name.parse::<NodeId>() {
-            Ok(id) if id == own => Ok(()),
+            Ok(id) if id == node_id => Ok(()),
             Ok(_) => Err(invalid_request(format!(
-                "Unexpected broker id, expected {own}{or} but received {name}"
+                "Unexpected broker id, expected {node_id}{alternative} but received {name}"
             ))),
             Err(_) => Err(invalid_request(format!(
                 "A broker is named by its id, and {name} is not a number"
@@ -236,21 +269,23 @@ fn invalid_request(why: String) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, why)
 }
 
-fn shown(entry: Entry, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
+/// Converts a setting for the response, with its synonyms and its documentation if `request` asks
+/// for them.
+fn to_result(entry: Entry, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
     let synonyms = if request.include_synonyms { entry.synonyms } else { Vec::new() };
-    let synonym = |synonym: describe::Synonym| DescribeConfigsSynonym {
+    let synonyms = synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
         name: synonym.name,
         value: synonym.value,
         source: synonym.source.code(),
         ..Default::default()
-    };
+    });
     DescribeConfigsResourceResult {
         name: entry.name,
         value: entry.value,
         read_only: entry.read_only,
         config_source: entry.source.code(),
         is_sensitive: entry.sensitive,
-        synonyms: synonyms.into_iter().map(synonym).collect(),
+        synonyms: synonyms.collect(),
         config_type: entry.kind.map_or(0, Kind::code),
         documentation: entry
             .documentation

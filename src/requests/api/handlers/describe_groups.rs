@@ -16,6 +16,7 @@ use vltava_protocol::wire::messages::describe_groups::{
 };
 use vltava_security::vocabulary::ResourceType;
 
+/// Asks each group's coordinator for its description, if the caller may describe the group.
 pub(crate) async fn handle(
     call: Call,
     mut request: DescribeGroupsRequest,
@@ -27,15 +28,16 @@ pub(crate) async fn handle(
             response.groups.push(refused(group_id, code));
             continue;
         }
-        let asked =
+        let describe =
             GroupRequest::Describe { group_ids: vec![group_id.clone()], version: call.version };
-        let described = match call.context.groups.ask(&group_id, asked).await {
+        let described = match call.context.groups.ask(&group_id, describe).await {
             Ok(GroupReply::Describe(groups)) => groups,
             Ok(_) => vec![refused(group_id, ErrorCode::UnknownServerError)],
             Err(code) => vec![refused(group_id, code)],
         };
         response.groups.extend(described);
     }
+
     if call.version >= 3 && request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
             group.authorized_operations =

@@ -5,7 +5,8 @@
 //! with the number of missing records. KAFKA_STORAGE_ERROR: the directory is offline. A full directory has no
 //! usable bytes, whatever is left of its reserve.
 //!
-//! A request with a question of [`vltava_protocol::comparison`] gets only the answer to that.
+//! Vltava's tools and nodes also use this request for questions of their own, in tagged fields. A
+//! request with such a question gets only the answer to it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -34,24 +35,30 @@ use vltava_replicas::partition::future_log::Move;
 use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_replicas::partition::replica::Replica;
 
+/// Answers the question in the request's tagged fields, if it has one, and otherwise describes the
+/// directories. Each question has its own permission.
 pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
     // Without an error, a later release would take this broker for one of Kafka.
     let question = Question::of(&request).map_err(|_| ErrorCode::InvalidRequest)?;
-    if let Some((question, comparer)) = question.zip(call.context.comparer.as_ref()) {
+    if let Some(question) = question
+        && let Some(comparer) = &call.context.comparer
+    {
         // A digest of few offsets would let its reader guess the records.
-        let needed = match question.subject {
+        let permission = match question.subject {
             Subject::Verdict => &permissions::COMPARE_REPLICAS,
             Subject::Extent | Subject::Digest(_) => &permissions::DIGEST_REPLICA,
         };
-        call.check_cluster(needed).await?;
+        call.check_cluster(permission).await?;
         return Ok(comparer.answer(question).await.response());
     }
     if let Some(json) = request.unknown_tags.get(tag::UNREAD) {
-        return tell_unread(&call, json).await;
+        return answer_unread(&call, json).await;
     }
+
+    // These two answers need no permission as a whole: they leave out what the caller may not see.
     let mut response = DescribeLogDirsResponse::default();
     if let Some(json) = request.unknown_tags.get(tag::EVENTS) {
         let answer = events::answer(&call, &decode(json).or(Err(ErrorCode::InvalidRequest))?).await;
@@ -59,11 +66,11 @@ pub(crate) async fn handle(
         return Ok(response);
     }
     if request.unknown_tags.get(tag::TENANTS).is_some() {
-        response
-            .unknown_tags
-            .push(tag::TENANTS, encode(&crate::api::tenants::visible(&call).await).as_bytes());
+        let tenants = crate::api::tenants::visible(&call).await;
+        response.unknown_tags.push(tag::TENANTS, encode(&tenants).as_bytes());
         return Ok(response);
     }
+
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     if let Some(json) = request.unknown_tags.get(tag::CLIENTS) {
         let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
@@ -75,50 +82,56 @@ pub(crate) async fn handle(
         response.unknown_tags.push(tag::TABLES, encode(&statuses(&call.context)).as_bytes());
         return Ok(response);
     }
-    of_directories(call, request).await
+    describe_directories(call, request).await
 }
 
-async fn of_directories(
+/// Lists the requested replicas in each directory of `log.dirs`, and adds the node's problems.
+async fn describe_directories(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
     let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return Ok(response) };
     problems::check_free_space(&call.context).await;
+
     let wanted = request.topics.as_deref().map(by_name);
     let is_wanted = |replica: &Replica| is_wanted(replica, wanted.as_ref());
     let replicas = call.context.partitions.all();
     let config = call.context.config.load_full();
     let image = call.context.image();
     let can_cordon = image.features.metadata_version().is_cordoned_log_dirs_supported();
-    let own = config.log_dirs();
+    let log_dirs = config.log_dirs();
+
     for (index, dir) in logs.dirs().iter().enumerate() {
-        if own.iter().all(|one| one != dir.path()) {
-            // The metadata log may have a directory of its own, which takes no partitions.
+        // The metadata log may have a directory of its own, which takes no partitions.
+        if log_dirs.iter().all(|path| path != dir.path()) {
             continue;
         }
-        let here = replicas.iter().filter(|replica| replica.log_dir() == index);
-        let wanted: Vec<_> = here.filter(|replica| is_wanted(replica)).cloned().collect();
-        let mut coming = call.context.partitions.moves();
-        coming.retain(|one| one.to == index && is_wanted(&one.replica));
-        let mut result = describe(logs, dir, wanted, &coming).await;
+        let present = replicas
+            .iter()
+            .filter(|replica| replica.log_dir() == index && is_wanted(replica))
+            .cloned()
+            .collect();
+        let mut arriving = call.context.partitions.moves();
+        arriving.retain(|moving| moving.to == index && is_wanted(&moving.replica));
+        let mut result = describe(logs, dir, present, &arriving).await;
         result.is_cordoned = can_cordon && !dir.is_offline() && config.is_cordoned(dir.path());
         response.results.push(result);
     }
+
     // The node's problems go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
         if request.unknown_tags.get(tag::LOG_ENDS).is_some() {
             let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
-            let mut asked = surveyor.leaderless();
-            asked.retain(|replica| is_wanted(replica));
-            log_ends::attach(
-                &mut response.unknown_tags,
-                &surveyor.survey(&asked, &Report::new()).await.0,
-            );
+            let mut leaderless = surveyor.leaderless();
+            leaderless.retain(|replica| is_wanted(replica));
+            let (report, _) = surveyor.survey(&leaderless, &Report::new()).await;
+            log_ends::attach(&mut response.unknown_tags, &report);
         } else {
-            let mut found = problems::beside_log_dirs(&call.context);
-            found.extend(problems::ahead(&call, &request.unknown_tags).await);
-            attach(&request.unknown_tags, &mut response.unknown_tags, &found);
+            let mut node_problems = problems::beside_log_dirs(&call.context);
+            node_problems
+                .extend(problems::health_check_findings(&call, &request.unknown_tags).await);
+            attach(&request.unknown_tags, &mut response.unknown_tags, &node_problems);
         }
         attach_services(&mut response.unknown_tags);
         undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
@@ -126,12 +139,13 @@ async fn of_directories(
     Ok(response)
 }
 
-async fn tell_unread(call: &Call, json: &[u8]) -> Result<DescribeLogDirsResponse, ErrorCode> {
+/// Answers a group coordinator that asks what is unread after the positions in `json`.
+async fn answer_unread(call: &Call, json: &[u8]) -> Result<DescribeLogDirsResponse, ErrorCode> {
     call.check_cluster(&permissions::DIGEST_REPLICA).await?;
     let positions: Vec<Position> = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
-    let found = unread::answer(&call.context, &positions).await;
+    let answers = unread::answer(&call.context, &positions).await;
     let mut response = DescribeLogDirsResponse::default();
-    response.unknown_tags.push(tag::UNREAD, encode(&found).as_bytes());
+    response.unknown_tags.push(tag::UNREAD, encode(&answers).as_bytes());
     Ok(response)
 }
 
@@ -152,13 +166,15 @@ fn is_wanted(replica: &Replica, topics: Option<&Wanted<'_>>) -> bool {
     partitions.is_some_and(|partitions| partitions.contains(&replica.name.partition))
 }
 
+/// Describes one directory: its `replicas`, the future replicas of the moves that are `arriving` in
+/// it, and the space of its volume.
 async fn describe(
     logs: &Arc<LogManager>,
     dir: &LogDir,
     replicas: Vec<Arc<Replica>>,
-    coming: &[Arc<Move>],
+    arriving: &[Arc<Move>],
 ) -> DescribeLogDirsResult {
-    let log_dir = plain(dir.path());
+    let log_dir = java_path(dir.path());
     if dir.is_offline() {
         return DescribeLogDirsResult {
             error_code: ErrorCode::KafkaStorageError.code(),
@@ -166,6 +182,7 @@ async fn describe(
             ..Default::default()
         };
     }
+
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (replica, size) in sizes(logs, dir, replicas).await {
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
@@ -174,7 +191,7 @@ async fn describe(
             ..Default::default()
         });
     }
-    for moving in coming {
+    for moving in arriving {
         let replica = &moving.replica;
         let Ok(Ok(view)) = replica.device().unless_stuck(replica.view()).await else { continue };
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
@@ -185,15 +202,18 @@ async fn describe(
             ..Default::default()
         });
     }
-    let topic = |(name, mut partitions): (String, Vec<DescribeLogDirsPartition>)| {
-        partitions.sort_unstable_by_key(|partition| partition.partition_index);
-        DescribeLogDirsTopic { name, partitions, ..Default::default() }
-    };
+    let topics = topics
+        .into_iter()
+        .map(|(name, mut partitions)| {
+            partitions.sort_unstable_by_key(|partition| partition.partition_index);
+            DescribeLogDirsTopic { name, partitions, ..Default::default() }
+        })
+        .collect();
+
     let path = dir.path().to_owned();
     let (total_bytes, free_bytes) =
         dir.device().run(move || volume(&path)).await.unwrap_or((-1, -1));
     let usable_bytes = if dir.room().was_full() { 0 } else { free_bytes };
-    let topics = topics.into_iter().map(topic).collect();
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, ..Default::default() }
 }
 
@@ -213,14 +233,18 @@ async fn sizes(
             None => resting.push(replica),
         }
     }
+
     let logs = logs.clone();
-    let looking = dir.device().run(move || {
-        let size = |one: Arc<Replica>| {
-            Some((one.clone(), logs.size_at_rest(one.log_dir(), &one.name).ok()?))
-        };
-        resting.into_iter().filter_map(size).collect::<Vec<_>>()
+    let sized_at_rest = dir.device().run(move || {
+        resting
+            .into_iter()
+            .filter_map(|replica| {
+                let size = logs.size_at_rest(replica.log_dir(), &replica.name).ok()?;
+                Some((replica, size))
+            })
+            .collect::<Vec<_>>()
     });
-    sized.extend(looking.await.unwrap_or_default());
+    sized.extend(sized_at_rest.await.unwrap_or_default());
     sized
 }
 
@@ -237,7 +261,7 @@ fn volume(dir: &Path) -> (i64, i64) {
 }
 
 /// The absolute path without needless slashes, as Java gives it. Tools compare it with the paths that they are told.
-fn plain(path: &Path) -> String {
+fn java_path(path: &Path) -> String {
     vltava_config::paths::absolute(path).display().to_string()
 }
 
@@ -247,7 +271,7 @@ mod tests {
 
     #[test]
     fn paths_are_reported_without_extra_slashes() {
-        let told = ["/data/one", "/data//one/"].map(|path| plain(Path::new(path)));
+        let told = ["/data/one", "/data//one/"].map(|path| java_path(Path::new(path)));
         assert_eq!(told, ["/data/one"; 2]);
     }
 }

@@ -17,6 +17,8 @@ use vltava_protocol::wire::messages::describe_producers::{
     TopicResponse,
 };
 
+/// Describes the producers of each requested partition. The error of a topic is repeated for its
+/// partitions.
 pub(crate) async fn handle(
     call: Call,
     mut request: DescribeProducersRequest,
@@ -24,30 +26,33 @@ pub(crate) async fn handle(
     dedup::keep_first_partitions(&mut request.topics, |topic| {
         (topic.name.clone(), &mut topic.partition_indexes)
     });
+
     let mut response = DescribeProducersResponse::default();
     for topic in request.topics {
         let granted = call.check(&permissions::DESCRIBE_PRODUCERS, &topic.name).await;
-        let known = granted.map_err(ApiError::from).and_then(|()| topic_id(&call, &topic.name));
+        let topic_id_or_error =
+            granted.map_err(ApiError::from).and_then(|()| topic_id(&call, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition in topic.partition_indexes {
-            let described = match &known {
-                Ok(topic_id) => {
-                    let id = TopicIdPartition { topic_id: *topic_id, partition };
-                    describe(&call, id).await.map_err(|code| (code, None))
-                }
-                Err(error) => Err((error.code, Some(error.text().to_owned()))),
-            };
-            let (code, error_message) = match &described {
-                Ok(_) => (ErrorCode::None, None),
-                Err(error) => error.clone(),
-            };
-            partitions.push(PartitionResponse {
+            let mut result = PartitionResponse {
                 partition_index: partition,
-                error_code: code.code(),
-                error_message,
-                active_producers: described.unwrap_or_default(),
+                error_message: None,
                 ..Default::default()
-            });
+            };
+            match &topic_id_or_error {
+                Ok(topic_id) => {
+                    match describe(&call, TopicIdPartition { topic_id: *topic_id, partition }).await
+                    {
+                        Ok(producers) => result.active_producers = producers,
+                        Err(code) => result.error_code = code.code(),
+                    }
+                }
+                Err(error) => {
+                    result.error_code = error.code.code();
+                    result.error_message = Some(error.text().to_owned());
+                }
+            }
+            partitions.push(result);
         }
         response.topics.push(TopicResponse { name: topic.name, partitions, ..Default::default() });
     }

@@ -35,20 +35,26 @@ const STANDBY_MAX: Duration = Duration::from_millis(1_500);
 /// A controller that has not fetched for so long is not asked: the response shows that it is silent.
 const SILENT_MS: Millis = 3_000;
 
+/// Has the leader describe the quorum. The active controller also uses this request to ask the
+/// other controllers for their problems, which each answers itself.
 pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    if request.unknown_tags.get(tag::OWN_REPORT).is_some() && call.session.is_controllers() {
+    if request.unknown_tags.get(tag::OWN_REPORT).is_some()
+        && call.session.is_on_controller_listener()
+    {
         if let Err(code) = call.check_cluster(&permissions::BROKER_HEARTBEAT).await {
             return refused(code);
         }
         let unknown_tags = own_report(&call, &request.unknown_tags).await;
         return DescribeQuorumResponse { unknown_tags, ..Default::default() };
     }
+
     if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUORUM).await {
         return refused(code);
     }
     if !is_metadata_log(&request) {
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
+
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
         Ok(description) => {
             Ok(with_healer(describe(&description, &request, &call).await, &request, &call))
@@ -98,6 +104,7 @@ fn is_metadata_log(request: &DescribeQuorumRequest) -> bool {
     topic.topic_name == METADATA_TOPIC && partition.partition_index == 0
 }
 
+/// The response in which each partition of the request has the error `code`.
 fn refuse_each(request: &DescribeQuorumRequest, code: ErrorCode) -> DescribeQuorumResponse {
     let topics = request.topics.iter().map(|topic| TopicDataResponse {
         topic_name: topic.topic_name.clone(),
@@ -127,28 +134,31 @@ fn state(&(key, progress): &(ReplicaKey, Progress), version: i16) -> ReplicaStat
     }
 }
 
-/// Only dedicated controllers report all their problems here. Tools ask a broker for its problems directly.
-async fn own_report(call: &Call, asked: &UnknownTags) -> UnknownTags {
+/// This controller's problems, as tagged fields. Only a dedicated controller reports all its
+/// problems here: tools ask a node that is also a broker directly.
+async fn own_report(call: &Call, request_tags: &UnknownTags) -> UnknownTags {
     let is_broker = call.context.config.load().is_broker();
-    let mut found = Vec::new();
+    let mut node_problems = Vec::new();
     if !is_broker {
         problems::check_free_space(&call.context).await;
-        found = problems::unready(&call.context);
-        found.extend(problems::ahead(call, asked).await);
+        node_problems = problems::unready(&call.context);
+        node_problems.extend(problems::health_check_findings(call, request_tags).await);
     }
-    found.extend(problems::of_quorum(&call.context));
+    node_problems.extend(problems::of_quorum(&call.context));
+
     let mut tags = UnknownTags::default();
-    attach(asked, &mut tags, &found);
+    attach(request_tags, &mut tags, &node_problems);
     if !is_broker {
         attach_services(&mut tags);
     }
     tags
 }
 
-/// The report of another controller, which tools often cannot reach. That of Kafka or an earlier release is empty.
-async fn report_of(call: &Call, description: &Description, id: NodeId) -> Option<UnknownTags> {
-    let at = description.voters.get(id)?.at(call.context.quorum.listener())?;
-    let address = host_port(&at.host, at.port);
+/// Asks the controller `id` for its problems, because tools often cannot reach it. If it does not
+/// answer, that is the problem. The report of Kafka or of an earlier release is empty.
+async fn ask_for_report(call: &Call, description: &Description, id: NodeId) -> Option<UnknownTags> {
+    let endpoint = description.voters.get(id)?.at(call.context.quorum.listener())?;
+    let address = host_port(&endpoint.host, endpoint.port);
     let mut request = DescribeQuorumRequest { unknown_tags: question(), ..quorum::request() };
     request.unknown_tags.push(tag::OWN_REPORT, &[]);
     let asking = call.context.controller.connections.ask(&address, &request);
@@ -157,6 +167,7 @@ async fn report_of(call: &Call, description: &Description, id: NodeId) -> Option
         Ok(Err(error)) => refusal(&error),
         Err(_) => None,
     };
+
     let problem = match why {
         Some(why) => {
             let text = format!("the active controller cannot make a new connection to it: {why}");
@@ -172,13 +183,17 @@ async fn report_of(call: &Call, description: &Description, id: NodeId) -> Option
     Some(tags)
 }
 
+/// Builds the leader's response, with its own problems, and on request those of the other dedicated
+/// controllers.
 async fn describe(
     description: &Description,
     request: &DescribeQuorumRequest,
     call: &Call,
 ) -> DescribeQuorumResponse {
     let version = call.version;
-    let states = |of: &[(ReplicaKey, Progress)]| of.iter().map(|one| state(one, version)).collect();
+    let states = |replicas: &[(ReplicaKey, Progress)]| {
+        replicas.iter().map(|replica| state(replica, version)).collect()
+    };
     let mut partition = PartitionDataResponse {
         leader_id: description.leader.leader_id.unwrap_or(NONE),
         leader_epoch: description.leader.epoch,
@@ -187,6 +202,7 @@ async fn describe(
         observers: states(&description.replicas.observers),
         ..Default::default()
     };
+
     let standbys = partition.current_voters.iter_mut().filter(|voter| {
         request.unknown_tags.get(tag::STANDBYS).is_some()
             && voter.replica_id != call.context.node_id
@@ -195,22 +211,19 @@ async fn describe(
     });
     let asking = together(standbys.map(async |voter| {
         voter.unknown_tags =
-            report_of(call, description, voter.replica_id).await.unwrap_or_default();
+            ask_for_report(call, description, voter.replica_id).await.unwrap_or_default();
     }));
-    partition.unknown_tags = tokio::join!(own_report(call, &request.unknown_tags), asking).0;
-    let listeners = |voter: &vltava_raft::voters::Voter| {
-        let listener = |endpoint: &vltava_raft::voters::Endpoint| Listener {
+    let (own_tags, _) = tokio::join!(own_report(call, &request.unknown_tags), asking);
+    partition.unknown_tags = own_tags;
+
+    let nodes = description.voters.iter().map(|voter| {
+        let listeners = voter.endpoints.iter().map(|endpoint| Listener {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
             port: endpoint.port,
             ..Default::default()
-        };
-        voter.endpoints.iter().map(listener).collect()
-    };
-    let nodes = description.voters.iter().map(|voter| Node {
-        node_id: voter.key.id,
-        listeners: listeners(voter),
-        ..Default::default()
+        });
+        Node { node_id: voter.key.id, listeners: listeners.collect(), ..Default::default() }
     });
     DescribeQuorumResponse {
         topics: vec![TopicDataResponse {

@@ -45,6 +45,8 @@ pub(crate) async fn handle(
     response
 }
 
+/// Describes the offsets of one group. If the request names no topics, those that the caller may
+/// not see are left out. If it names them, they get an error.
 async fn describe(
     call: &Call,
     group: DescribeShareGroupOffsetsRequestGroup,
@@ -53,46 +55,43 @@ async fn describe(
         return Err(ErrorCode::UnsupportedVersion);
     }
     call.check(&permissions::DESCRIBE_SHARE_OFFSETS, &group.group_id).await?;
+
     let image = call.context.image();
     let mut wanted: BTreeMap<TopicId, Vec<PartitionId>> = BTreeMap::new();
-    let mut others = Vec::new();
-    match &group.topics {
-        None => {
-            let asked = ShareRequest::Partitions { group_id: group.group_id.clone() };
-            let ShareReply::Partitions(all) = ask(&call.context, &group.group_id, asked).await?
-            else {
-                return Err(ErrorCode::UnknownServerError);
-            };
-            for (topic, partitions) in all {
-                let name = image.topics.name(topic);
-                let permission = &permissions::DESCRIBE_SHARE_OFFSETS_TOPIC;
-                if let Some(name) = name
-                    && call.may(permission, name).await
-                {
-                    wanted.insert(topic, partitions.into_iter().collect());
-                }
+    let mut stateless = Vec::new();
+    if let Some(topics) = &group.topics {
+        for topic in topics {
+            let name = &topic.topic_name;
+            if let Err(code) = call.check(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name).await {
+                stateless.push(without_state(topic, code));
+            } else if let Some(id) = image.topics.id(name) {
+                wanted.entry(id).or_default().extend(&topic.partitions);
+            } else {
+                stateless.push(without_state(topic, ErrorCode::None));
             }
         }
-        Some(topics) => {
-            for topic in topics {
-                let name = &topic.topic_name;
-                match call.check(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name).await {
-                    Err(code) => others.push(without_state(topic, code)),
-                    Ok(()) => match image.topics.id(name) {
-                        Some(id) => wanted.entry(id).or_default().extend(&topic.partitions),
-                        None => others.push(without_state(topic, ErrorCode::None)),
-                    },
-                }
+    } else {
+        let request = ShareRequest::Partitions { group_id: group.group_id.clone() };
+        let ShareReply::Partitions(topics) = ask(&call.context, &group.group_id, request).await?
+        else {
+            return Err(ErrorCode::UnknownServerError);
+        };
+        for (topic, partitions) in topics {
+            if let Some(name) = image.topics.name(topic)
+                && call.may(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name).await
+            {
+                wanted.insert(topic, partitions.into_iter().collect());
             }
         }
     }
+
     if wanted.is_empty() {
-        return Ok(others);
+        return Ok(stateless);
     }
     let summary =
         call.context.share_persister.summary(summary_request(&group.group_id, wanted)).await;
     let mut topics = answer(call, summary).await;
-    topics.extend(others);
+    topics.extend(stateless);
     Ok(topics)
 }
 
@@ -101,13 +100,21 @@ pub(super) fn summary_request(
     group_id: &str,
     wanted: impl IntoIterator<Item = (TopicId, Vec<PartitionId>)>,
 ) -> ReadShareGroupStateSummaryRequest {
-    let partition = |partition| PartitionData { partition, leader_epoch: -1, ..Default::default() };
-    let topic = |(topic_id, partitions): (TopicId, Vec<PartitionId>)| ReadStateSummaryData {
-        topic_id,
-        partitions: partitions.into_iter().map(partition).collect(),
-        ..Default::default()
-    };
-    let topics = wanted.into_iter().map(topic).collect();
+    let topics = wanted
+        .into_iter()
+        .map(|(topic_id, partitions)| {
+            let partitions = partitions.into_iter().map(|partition| PartitionData {
+                partition,
+                leader_epoch: -1,
+                ..Default::default()
+            });
+            ReadStateSummaryData {
+                topic_id,
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        })
+        .collect();
     ReadShareGroupStateSummaryRequest { group_id: group_id.into(), topics, ..Default::default() }
 }
 
@@ -118,6 +125,8 @@ fn has_lag(partition: &PartitionResult) -> bool {
         && partition.delivery_complete_count != -1
 }
 
+/// Converts the share coordinator's `summary` for the response. The lags need the partitions'
+/// latest offsets, which are asked from their leaders.
 async fn answer(
     call: &Call,
     summary: ReadShareGroupStateSummaryResponse,
@@ -131,24 +140,27 @@ async fn answer(
         }));
     }
     let latest = latest_offsets(call, &with_lag).await;
+
     let image = call.context.image();
     let mut topics = Vec::with_capacity(summary.results.len());
     for topic in summary.results {
-        let partition = |partition: PartitionResult| {
+        let partitions = topic.partitions.iter().map(|partition| {
             let id = TopicIdPartition { topic_id: topic.topic_id, partition: partition.partition };
-            described(&partition, latest.get(&id).copied())
-        };
+            described(partition, latest.get(&id).copied())
+        });
         let name = image.topics.name(topic.topic_id);
         topics.push(DescribeShareGroupOffsetsResponseTopic {
             topic_name: name.map(|name| (**name).into()).unwrap_or_default(),
             topic_id: topic.topic_id,
-            partitions: topic.partitions.into_iter().map(partition).collect(),
+            partitions: partitions.collect(),
             ..DescribeShareGroupOffsetsResponseTopic::default()
         });
     }
     topics
 }
 
+/// Describes one partition. Its lag is the number of offsets from its start offset to `latest`,
+/// without those whose delivery is complete.
 fn described(
     partition: &PartitionResult,
     latest: Option<Result<Offset, ErrorCode>>,
@@ -160,7 +172,9 @@ fn described(
     let is_read = partition.error_code == 0;
     let (start_offset, leader_epoch) =
         if is_read { (partition.start_offset, partition.leader_epoch) } else { (NONE, 0) };
-    let lag = match latest.filter(|_| has_lag(partition)) {
+
+    let latest = if has_lag(partition) { latest } else { None };
+    let lag = match latest {
         None => NONE,
         // Saturate, because an administrator can set the start offset to any number.
         Some(Ok(latest)) => latest
@@ -181,16 +195,17 @@ fn without_state(
     topic: &DescribeShareGroupOffsetsRequestTopic,
     code: ErrorCode,
 ) -> DescribeShareGroupOffsetsResponseTopic {
-    let partition = |partition_index: &PartitionId| DescribeShareGroupOffsetsResponsePartition {
-        partition_index: *partition_index,
-        start_offset: NONE,
-        error_code: code.code(),
-        error_message: (code != ErrorCode::None).then(|| code.message().into()),
-        ..DescribeShareGroupOffsetsResponsePartition::default()
-    };
+    let partitions =
+        topic.partitions.iter().map(|partition_index| DescribeShareGroupOffsetsResponsePartition {
+            partition_index: *partition_index,
+            start_offset: NONE,
+            error_code: code.code(),
+            error_message: (code != ErrorCode::None).then(|| code.message().into()),
+            ..DescribeShareGroupOffsetsResponsePartition::default()
+        });
     DescribeShareGroupOffsetsResponseTopic {
         topic_name: topic.topic_name.clone(),
-        partitions: topic.partitions.iter().map(partition).collect(),
+        partitions: partitions.collect(),
         ..DescribeShareGroupOffsetsResponseTopic::default()
     }
 }

@@ -20,6 +20,8 @@ use vltava_protocol::wire::messages::describe_topic_partitions::{
 use vltava_runtime::turns::pause_if_due;
 use vltava_security::vocabulary::ResourceType;
 
+/// Returns one page of topics, sorted by name. Topics that the caller may not see get an error if
+/// the request names them, and are left out otherwise.
 pub(crate) async fn handle(
     call: Call,
     request: DescribeTopicPartitionsRequest,
@@ -34,21 +36,26 @@ pub(crate) async fn handle(
     if let Some(cursor) = &request.cursor
         && (cursor.partition_index < 0 || !is_asked(&cursor.topic_name))
     {
-        let refuse = |topic: TopicRequest| failed(topic.name, ErrorCode::InvalidRequest);
-        let topics = request.topics.into_iter().map(refuse).collect();
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| failed(topic.name, ErrorCode::InvalidRequest))
+            .collect();
         return DescribeTopicPartitionsResponse { topics, ..Default::default() };
     }
-    let mut names = Vec::new();
+
+    let mut visible = Vec::new();
     let mut hidden = Vec::new();
-    for name in listed(&image, request.topics, &first_topic) {
+    for name in list_names(&image, request.topics, &first_topic) {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
         if call.may(&permissions::DESCRIBE_TOPICS, &name).await {
-            names.push(name)
+            visible.push(name);
         } else {
-            hidden.push(name)
+            hidden.push(name);
         }
     }
+
     let limit = call
         .context
         .config
@@ -56,20 +63,22 @@ pub(crate) async fn handle(
         .max_request_partition_size_limit()
         .min(request.response_partition_limit)
         .max(1);
-    let mut left = usize::try_from(limit).unwrap_or(0);
+    let mut partitions_left = usize::try_from(limit).unwrap_or(0);
     let mut response = DescribeTopicPartitionsResponse::default();
-    for name in names {
+    for name in visible {
         pause_if_due().await;
         let start = if name == first_topic { first_partition } else { 0 };
         first_partition = 0;
+
         let Some(topic) = image.topics.by_name(&name) else {
             let topic_authorized_operations = call.operations(ResourceType::Topic, &name).await;
             response.topics.push(ResponseTopic { topic_authorized_operations, ..unknown(name) });
             continue;
         };
-        let (mut described, next) = describe(&image, topic, &call.session.listener, start, left);
+        let (mut described, next) =
+            describe(&image, topic, &call.session.listener, start, partitions_left);
         described.topic_authorized_operations = call.operations(ResourceType::Topic, &name).await;
-        left -= described.partitions.len();
+        partitions_left -= described.partitions.len();
         response.topics.push(described);
         if let Some(partition_index) = next {
             response.next_cursor =
@@ -77,6 +86,7 @@ pub(crate) async fn handle(
             break;
         }
     }
+
     if !lists_all {
         response.topics.extend(
             hidden.into_iter().map(|name| failed(name, permissions::DESCRIBE_TOPICS.error)),
@@ -86,11 +96,15 @@ pub(crate) async fn handle(
 }
 
 /// The topics to describe, by name: the requested ones, or all, from `first` on.
-fn listed(image: &Image, asked: Vec<TopicRequest>, first: &str) -> Vec<String> {
-    let mut names: Vec<String> = if asked.is_empty() {
+fn list_names(image: &Image, requested: Vec<TopicRequest>, first: &str) -> Vec<String> {
+    let mut names: Vec<String> = if requested.is_empty() {
         image.topics.starting_at(first).map(|topic| topic.name.to_string()).collect()
     } else {
-        asked.into_iter().map(|topic| topic.name).filter(|name| name.as_str() >= first).collect()
+        requested
+            .into_iter()
+            .map(|topic| topic.name)
+            .filter(|name| name.as_str() >= first)
+            .collect()
     };
     names.sort_unstable();
     names.dedup();
@@ -110,7 +124,8 @@ fn unknown(name: String) -> ResponseTopic {
     ResponseTopic { is_internal: is_internal_topic(&name), ..failed(name, code) }
 }
 
-/// Describes at most `limit` partitions of a topic from `start` on, and returns the next one.
+/// Describes at most `limit` partitions of a topic from `start` on. Also returns the first
+/// partition that did not fit.
 fn describe(
     image: &Image,
     topic: &TopicImage,
@@ -122,7 +137,7 @@ fn describe(
     let partitions = rest
         .by_ref()
         .take(limit)
-        .map(|(index, found)| partition(image, index, found, listener))
+        .map(|(index, registration)| partition(image, index, registration, listener))
         .collect();
     let described = ResponseTopic {
         name: Some(topic.name.to_string()),
@@ -137,20 +152,20 @@ fn describe(
 fn partition(
     image: &Image,
     index: i32,
-    found: &PartitionRegistration,
+    registration: &PartitionRegistration,
     listener: &str,
 ) -> ResponsePartition {
-    let code = leader_code(&image.cluster, found.leader(), listener, LISTENER_ERROR_SINCE);
+    let code = leader_code(&image.cluster, registration.leader(), listener, LISTENER_ERROR_SINCE);
     ResponsePartition {
         error_code: code.code(),
         partition_index: index,
-        leader_id: if code == ErrorCode::None { found.leader } else { -1 },
-        leader_epoch: found.leader_epoch,
-        replica_nodes: found.replicas.clone(),
-        isr_nodes: found.isr.clone(),
-        eligible_leader_replicas: Some(found.elr.clone()),
-        last_known_elr: Some(found.last_known_elr.clone()),
-        offline_replicas: offline_replicas(&image.cluster, found, listener),
+        leader_id: if code == ErrorCode::None { registration.leader } else { -1 },
+        leader_epoch: registration.leader_epoch,
+        replica_nodes: registration.replicas.clone(),
+        isr_nodes: registration.isr.clone(),
+        eligible_leader_replicas: Some(registration.elr.clone()),
+        last_known_elr: Some(registration.last_known_elr.clone()),
+        offline_replicas: offline_replicas(&image.cluster, registration, listener),
         ..Default::default()
     }
 }

@@ -29,7 +29,7 @@ fn refused(
     code: ErrorCode,
 ) -> DescribeUserScramCredentialsResponse {
     let error_code = code.code();
-    let result = |_: &UserName| DescribeUserScramCredentialsResult {
+    let result = DescribeUserScramCredentialsResult {
         error_code,
         error_message: None,
         ..Default::default()
@@ -37,18 +37,18 @@ fn refused(
     DescribeUserScramCredentialsResponse {
         error_code,
         error_message: Some(code.message().to_owned()),
-        results: request.users.iter().flatten().map(result).collect(),
+        results: vec![result; request.users.as_ref().map_or(0, Vec::len)],
         ..Default::default()
     }
 }
 
 /// The credentials of the requested users, or of all.
-fn answer(image: &Image, asked: &[UserName]) -> DescribeUserScramCredentialsResponse {
+fn answer(image: &Image, requested: &[UserName]) -> DescribeUserScramCredentialsResponse {
     let mut users: BTreeMap<&str, usize> = BTreeMap::new();
-    if asked.is_empty() {
+    if requested.is_empty() {
         users.extend(image.scram.iter().map(|(_, user, _)| (&**user, 1)));
     }
-    for user in asked {
+    for user in requested {
         *users.entry(&user.name).or_default() += 1;
     }
     let results = users.into_iter().map(|(user, times)| describe(image, user, times > 1));
@@ -59,21 +59,24 @@ fn answer(image: &Image, asked: &[UserName]) -> DescribeUserScramCredentialsResp
     }
 }
 
-fn describe(image: &Image, user: &str, again: bool) -> DescribeUserScramCredentialsResult {
-    let info = |mechanism| {
-        let credential = image.scram.get(mechanism, user)?;
-        let iterations = credential.iterations;
-        Some(CredentialInfo { mechanism, iterations, ..Default::default() })
-    };
-    let credential_infos: Vec<_> =
-        [SCRAM_SHA_256, SCRAM_SHA_512].into_iter().filter_map(info).collect();
+/// Lists the mechanisms for which `user` has a credential. `is_duplicate` tells that the request
+/// names it twice.
+fn describe(image: &Image, user: &str, is_duplicate: bool) -> DescribeUserScramCredentialsResult {
+    let credential_infos: Vec<_> = [SCRAM_SHA_256, SCRAM_SHA_512]
+        .into_iter()
+        .filter_map(|mechanism| {
+            let iterations = image.scram.get(mechanism, user)?.iterations;
+            Some(CredentialInfo { mechanism, iterations, ..Default::default() })
+        })
+        .collect();
+
     let refused = |code: ErrorCode, why: &str| DescribeUserScramCredentialsResult {
         user: user.to_owned(),
         error_code: code.code(),
         error_message: Some(format!("{why}{user}")),
         ..Default::default()
     };
-    if again {
+    if is_duplicate {
         let why = "Cannot describe SCRAM credentials for the same user twice in a single request: ";
         return refused(ErrorCode::DuplicateResource, why);
     }
@@ -81,6 +84,7 @@ fn describe(image: &Image, user: &str, again: bool) -> DescribeUserScramCredenti
         let why = "Attempt to describe a user credential that does not exist: ";
         return refused(ErrorCode::ResourceNotFound, why);
     }
+
     DescribeUserScramCredentialsResult {
         user: user.to_owned(),
         error_message: None,

@@ -26,6 +26,7 @@ pub(crate) async fn handle(call: Call, mut request: ElectLeadersRequest) -> Elec
     response
 }
 
+/// The response to a request that fails as a whole. Each partition repeats the error.
 fn refused(request: ElectLeadersRequest, error: &ApiError) -> ElectLeadersResponse {
     let result = |partition_id| PartitionResult {
         partition_id,

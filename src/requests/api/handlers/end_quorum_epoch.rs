@@ -7,7 +7,9 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
+use crate::api::quorum::{
+    Verdict, check_cluster, check_sender, elect, metadata_partition, verdict_response,
+};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::end_quorum_epoch::{
@@ -20,25 +22,34 @@ pub(crate) async fn handle(
     call: Call,
     request: EndQuorumEpochRequest,
 ) -> Result<EndQuorumEpochResponse, ErrorCode> {
-    let verdict = elect(&call, asked(&call, &request).await?).await;
+    let verdict = elect(&call, check_request(&call, &request).await?).await;
     Ok(verdict_response!(end_quorum_epoch::EndQuorumEpochResponse, verdict))
 }
 
-async fn asked(call: &Call, request: &EndQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {
+/// Checks the sender and the request, and returns the request for the quorum.
+async fn check_request(
+    call: &Call,
+    request: &EndQuorumEpochRequest,
+) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::END_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     call.context.quorum.admit(&request.unknown_tags, None)?;
+
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
-    let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
-    let candidates = partition.preferred_candidates.iter();
-    let mut successors: Vec<_> = candidates
-        .map(|one| ReplicaKey::new(one.candidate_id, one.candidate_directory_id))
-        .collect();
-    if call.version == 0 {
-        let ids = partition.preferred_successors.iter();
-        successors = ids.map(|id| ReplicaKey::new(*id, Uuid::ZERO)).collect();
-    }
+    let partition: &PartitionData =
+        metadata_partition(topics, |partition| partition.partition_index)?;
+    let successors = if call.version == 0 {
+        partition.preferred_successors.iter().map(|id| ReplicaKey::new(*id, Uuid::ZERO)).collect()
+    } else {
+        partition
+            .preferred_candidates
+            .iter()
+            .map(|candidate| {
+                ReplicaKey::new(candidate.candidate_id, candidate.candidate_directory_id)
+            })
+            .collect()
+    };
     let leader_id = partition.leader_id;
     let epoch = partition.leader_epoch;
     Ok(ElectionRequest::EndEpoch { leader_id, epoch, successors })

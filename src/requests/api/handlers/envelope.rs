@@ -31,20 +31,24 @@ use vltava_protocol::wire::message::Message;
 use vltava_protocol::wire::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 
+/// Serves the inner request, and wraps its response.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: EnvelopeRequest = decode(&call, reader)?;
     Ok(Box::pin(async move {
         let response = match open(&call, request).await {
             Ok((pending, session)) => {
                 let answer = pending.await;
-                // Not the active controller: for example, this node has won the election but has not become active yet.
-                match session.misdirected.as_ref().is_some_and(|it| it.load(Ordering::Acquire)) {
-                    true => refused(ErrorCode::NotController),
+                let is_misdirected =
+                    session.misdirected.as_ref().is_some_and(|flag| flag.load(Ordering::Acquire));
+                if is_misdirected {
+                    // For example, this node has won the election but is not the active controller
+                    // yet.
+                    refused(ErrorCode::NotController)
+                } else if matches!(answer, Answer::Close) && call.context.policy.is_some() {
                     // The policy has not answered. Closing would fail all requests that the broker forwards.
-                    false if matches!(answer, Answer::Close) && call.context.policy.is_some() => {
-                        refused(ErrorCode::RequestTimedOut)
-                    }
-                    false => enclosed(answer),
+                    refused(ErrorCode::RequestTimedOut)
+                } else {
+                    enclosed(answer)
                 }
             }
             Err(code) => refused(code),
@@ -53,7 +57,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     }))
 }
 
-/// Starts the inner request.
+/// Checks the sender and the envelope, and starts the inner request. Returns its answer and the
+/// session it runs in.
 async fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Session>), ErrorCode> {
     let leader = call.context.quorum.leader_and_epoch().leader_id;
     // Before the metadata are loaded nobody has a permission.
@@ -62,10 +67,12 @@ async fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Ses
         return Err(ErrorCode::NotController);
     }
     call.check_cluster(&permissions::ENVELOPE).await?;
+
     let api = request.request_data.first_chunk().map(|code| i16::from_be_bytes(*code));
     if !api.and_then(ApiKey::from_code).is_some_and(ApiKey::is_forwardable) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let session = Arc::new(session(call, &request)?);
     match dispatch(&call.context, &session, request.request_data, Instant::now()) {
         Ok(answer) => Ok((Box::pin(answer.answered(call.context.metrics.clone())), session)),
@@ -115,6 +122,7 @@ pub(in crate::api) fn session(
     })
 }
 
+/// Reads an IPv4 or IPv6 address from its 4 or 16 bytes.
 fn address(bytes: &Bytes) -> Option<IpAddr> {
     if let Ok(v4) = <[u8; 4]>::try_from(&bytes[..]) {
         return Some(Ipv4Addr::from(v4).into());
@@ -122,6 +130,7 @@ fn address(bytes: &Bytes) -> Option<IpAddr> {
     <[u8; 16]>::try_from(&bytes[..]).ok().map(|v6| Ipv6Addr::from(v6).into())
 }
 
+/// Wraps the answer to the inner request.
 fn enclosed(answer: Answer) -> EnvelopeResponse {
     match answer {
         Answer::Frame(outgoing) => match without_length(outgoing) {

@@ -1,9 +1,11 @@
 //! Fetch (1), versions 4–18.
 //!
-//! Records are read through the partitions' views, without a message to their actors. If there are fewer than
-//! `min_bytes`, the request waits until the views grow or `max_wait_ms` is over. The response
-//! is a head and pieces of files. v7 sessions (KIP-227); v12 diverging epochs (KIP-595) and leader hints; v13 topic ids
-//! (KIP-516); v16 endpoints.
+//! Records are read through the partitions' views, without a message to their actors. If there are
+//! fewer than `min_bytes`, the request waits until the views grow or `max_wait_ms` is over. The
+//! records stay in their files until they are sent.
+//!
+//! v7 adds sessions (KIP-227); v12 diverging epochs (KIP-595) and leader hints; v13 topic ids
+//! (KIP-516); v16 the endpoints of leaders.
 //!
 //! The steps of a fetch:
 //!
@@ -30,7 +32,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::fetch_follower::Follower;
@@ -46,16 +47,11 @@ use vltava_client::consumer::gap;
 use vltava_config::Config;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::stream;
-use vltava_protocol::types::{Millis, NONE, Offset};
+use vltava_protocol::types::{Millis, NONE};
 use vltava_protocol::wire::codec::Reader;
-use vltava_protocol::wire::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
-};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 use vltava_quotas::Kind;
 use vltava_runtime::turns::pause_among;
-
-/// The high watermark of a partition that was not read.
-const NO_OFFSET: Offset = -1;
 
 /// The longest time for which a session skips an idle partition. Twice that in large sessions.
 const REVIEW_MS: Millis = 5_000;
@@ -63,34 +59,43 @@ const REVIEW_MS: Millis = 5_000;
 /// much as a record.
 const ROUTINE_MS: Millis = 100;
 
+/// Starts a Fetch: copies what it needs out of the request, and returns the future that does the
+/// steps above.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
     if let Err(code) = isolation::is_read_committed(request.isolation_level) {
-        call.session.stream.arrived(&call, None, &mut Vec::new());
+        // Like any fetch that is not part of a stream, this one ends the connection's stream.
+        call.session.stream.note_arrival(&call, None, &mut Vec::new());
         let answer = refuse_all(&call, &request, code);
         return Ok(Box::pin(async move { answer }));
     }
-    let limits = limits(&call, &request);
-    let mut wanted = wanted(&call, &request);
-    let is_ahead = call.session.stream.arrived(&call, limits.follower, &mut wanted);
-    let forgotten = if is_ahead { Vec::new() } else { forgotten(&call, &request) };
-    let session = session_request(&call, &request, &limits, is_ahead);
+
+    let limits = fetch_limits(&call, &request);
+    let mut wanted = wanted_partitions(&call, &request);
+    // A request that continues a follower's stream only confirms positions, and leaves `wanted`
+    // empty.
+    let continues_stream = call.session.stream.note_arrival(&call, limits.follower, &mut wanted);
+    let forgotten =
+        if continues_stream { Vec::new() } else { forgotten_partitions(&call, &request) };
+    let session = session_request(&call, &request, &limits, continues_stream);
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
     let explains_gaps = gap::is_asked(&request);
     // Free the request: the fetch may wait for long, and would keep its frame in memory (`api::is_long_poll`).
     drop(request);
+
     Ok(Box::pin(async move {
-        if limits.streams() && !call.session.stream.works() {
+        if limits.streams() && !call.session.stream.is_intact() {
             return refuse(&call, fetch_stream::ENDED);
         }
         pause_among(wanted.len() + forgotten.len()).await;
+
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
         let sessions = &call.context.fetch_sessions;
         let connection = &call.session.alive;
-        let begun = sessions.begin(session, wanted, &forgotten, connection, now);
+        let plan = sessions.begin(session, wanted, &forgotten, connection, now);
         drop(forgotten);
-        match begun {
+        match plan {
             Ok(mut plan) => serve(&call, &limits, session, &mut plan, explains_gaps).await,
             Err(code) => {
                 call.session.stream.break_off();
@@ -100,6 +105,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     }))
 }
 
+/// Reads the partitions of `plan`, waiting for records if there are too few, and builds the
+/// response. `explains_gaps` is set for a tool that asks why a partition has no records.
 async fn serve(
     call: &Call,
     limits: &Limits,
@@ -109,47 +116,62 @@ async fn serve(
 ) -> Answer {
     pause_among(plan.wanted.len()).await;
     if limits.follower.is_none()
-        && let Some(throttle_ms) = owed(call)
+        && let Some(throttle_ms) = throttle_if_over_quota(call)
     {
         return throttled_response(call, plan, throttle_ms);
     }
+
     let reads = fetch_rounds::gather(call, plan, limits).await;
     let mut reads = clearance::clear_all(call, limits, &plan.wanted, reads).await;
     if explains_gaps {
         reads.explain_gaps(&plan.wanted);
     }
+
     if limits.follower.is_none() {
-        charge(call, reads.iter().map(Read::bytes).sum());
-        note_topics(call, &plan.wanted, reads.iter());
+        charge_quotas(call, reads.iter().map(Read::bytes).sum());
+        note_topics(call, &plan.wanted, &reads);
     }
+
     pause_among(plan.wanted.len()).await;
-    let replication = limits.follower.is_some().then_some(&call.context.metrics.replication);
-    reads.iter().for_each(|read| read.count(replication));
+    let replication_metrics =
+        limits.follower.is_some().then_some(&call.context.metrics.replication);
+    for read in reads.iter() {
+        read.count(replication_metrics);
+    }
+    // The block frees `outcomes` before the next `await`, so that they do not enlarge the future.
     let (session_id, included) = {
         let outcomes: SmallVec<[_; 8]> = reads.iter().map(Read::outcome).collect();
         if limits.streams() {
-            call.session.stream.answered(outcomes.iter().any(|outcome| outcome.error));
+            call.session.stream.note_response(outcomes.iter().any(|outcome| outcome.error));
         }
         call.context.fetch_sessions.finish(plan, session, &outcomes, call.context.clock.monotonic())
     };
+
     let answer = fetch_answer::build(call, session_id, &plan.wanted, reads, &included).await;
-    // A plan without a session ends its subscriptions when it is dropped.
+    // A plan without a session still has its subscriptions. End them one by one, because there may
+    // be many.
     while plan.interests.pop().is_some() {
         pause_among(plan.wanted.len()).await;
     }
     answer
 }
 
-/// Notes the topics of which the client gets records.
-fn note_topics<'a>(call: &Call, wanted: &[Wanted], reads: impl Iterator<Item = &'a Read>) {
-    let mut last = None;
-    for (Wanted { topic, .. }, _) in wanted.iter().zip(reads).filter(|(_, read)| read.bytes() > 0) {
-        if last.replace(topic) != Some(topic) {
-            let id = match topic {
-                TopicRef::Id(id) => Some(*id),
-                TopicRef::Name(name) => call.context.image.load().topics.id(name),
-            };
-            id.into_iter().for_each(|id| call.uses(id, Use::Reads));
+/// Notes for `vltava clients` the topics of which the client gets records.
+fn note_topics(call: &Call, wanted: &[Wanted], reads: &[Read]) {
+    let mut previous = None;
+    for (Wanted { topic, .. }, read) in wanted.iter().zip(reads) {
+        // The partitions of a topic usually follow each other, and one note is enough for them.
+        if read.bytes() == 0 || previous == Some(topic) {
+            continue;
+        }
+        previous = Some(topic);
+
+        let id = match topic {
+            TopicRef::Id(id) => Some(*id),
+            TopicRef::Name(name) => call.context.image.load().topics.id(name),
+        };
+        if let Some(id) = id {
+            call.note_use(id, Use::Reads);
         }
     }
 }
@@ -158,8 +180,9 @@ fn has_quotas(call: &Call) -> bool {
     [Kind::Fetch, Kind::Request].into_iter().any(|kind| call.context.quotas.enabled(kind))
 }
 
-/// The throttle time of a client that is over its quota because of earlier fetches. It gets no records until then.
-pub(in crate::api) fn owed(call: &Call) -> Option<Millis> {
+/// If earlier fetches have put the client over its quota, mutes it and returns the throttle time.
+/// It gets no records until that time is over.
+pub(in crate::api) fn throttle_if_over_quota(call: &Call) -> Option<Millis> {
     if !has_quotas(call) {
         return None;
     }
@@ -173,7 +196,7 @@ pub(in crate::api) fn owed(call: &Call) -> Option<Millis> {
 }
 
 /// Charges the bytes and the thread time to the client's quotas. The client is throttled at its next fetch.
-pub(in crate::api) fn charge(call: &Call, bytes: usize) {
+pub(in crate::api) fn charge_quotas(call: &Call, bytes: usize) {
     if !has_quotas(call) {
         return;
     }
@@ -197,6 +220,7 @@ fn throttled_response(call: &Call, plan: &Plan, throttle_ms: Millis) -> Answer {
     frame::<FetchRequest>(call.head(), &response)
 }
 
+/// The response to a request that fails as a whole, without partitions.
 fn refuse(call: &Call, code: ErrorCode) -> Answer {
     let response = FetchResponse { error_code: code.code(), ..Default::default() };
     frame::<FetchRequest>(call.head(), &response)
@@ -204,34 +228,29 @@ fn refuse(call: &Call, code: ErrorCode) -> Answer {
 
 /// The response to an invalid request. Before version 13 clients look for the error at each partition.
 fn refuse_all(call: &Call, request: &FetchRequest, code: ErrorCode) -> Answer {
-    let partition = |asked: &FetchPartition| PartitionData {
-        partition_index: asked.partition,
-        error_code: code.code(),
-        high_watermark: NO_OFFSET,
-        records: Some(Bytes::new()),
-        ..Default::default()
+    let responses = if call.version < 13 {
+        fetch_answer::refuse_each_partition(request, code)
+    } else {
+        Vec::new()
     };
-    let topic = |asked: &FetchTopic| FetchableTopicResponse {
-        topic: asked.topic.clone(),
-        partitions: asked.partitions.iter().map(partition).collect(),
-        ..Default::default()
-    };
-    let topics = if call.version < 13 { request.topics.as_slice() } else { &[] };
     let response = FetchResponse {
         error_code: code.code(),
         session_id: if call.version >= 7 { request.session_id } else { 0 },
-        responses: topics.iter().map(topic).collect(),
+        responses,
         ..Default::default()
     };
     frame::<FetchRequest>(call.head(), &response)
 }
 
+/// Collects what the fetch session needs to know of a request. `is_ahead` tells that it continues a
+/// stream.
 fn session_request(
     call: &Call,
     request: &FetchRequest,
     limits: &Limits,
     is_ahead: bool,
 ) -> SessionRequest {
+    // Before version 7 there are no sessions, and these two numbers mean a fetch without one.
     let (id, epoch) =
         if call.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
     let config = call.context.config.load();
@@ -245,7 +264,8 @@ fn session_request(
         // A follower counts as caught up only as of its last report, so reports must be far more frequent than the lag
         // limit.
         review_ms: REVIEW_MS.min(config.replica_lag_time_max_ms() / 6),
-        // Consumers that read from a follower wait for its high watermark.
+        // With rack-aware reads, consumers of the follower wait for its high watermark, so it is
+        // sent at once.
         routine_ms: if limits.follower.is_some() && !config.has_rack_aware_selector() {
             ROUTINE_MS
         } else {
@@ -254,8 +274,8 @@ fn session_request(
     }
 }
 
-/// The follower that fetches; none for consumers.
-fn follower(call: &Call, request: &FetchRequest) -> Option<Follower> {
+/// The follower that sends `request`, or `None` for a consumer.
+fn identify_follower(call: &Call, request: &FetchRequest) -> Option<Follower> {
     let state = &request.replica_state;
     let (id, broker_epoch) = match call.version {
         15.. => (state.replica_id, state.replica_epoch),
@@ -265,30 +285,35 @@ fn follower(call: &Call, request: &FetchRequest) -> Option<Follower> {
     (id >= 0).then(|| Follower::new(call, id, broker_epoch, session, stream::unanswered(request)))
 }
 
-fn limits(call: &Call, request: &FetchRequest) -> Limits {
-    let follower = follower(call, request);
+/// Works out who reads, how much the response may hold, and how long the request may wait.
+fn fetch_limits(call: &Call, request: &FetchRequest) -> Limits {
+    let follower = identify_follower(call, request);
     let config = call.context.config.load();
-    // One response never exceeds the bytes of one quota window, or the client would be muted for minutes.
+
     let mut max_bytes = usize::try_from(request.max_bytes)
         .unwrap_or(0)
         .min(usize::try_from(config.fetch_max_bytes()).unwrap_or(0));
+    // One response never exceeds the bytes of one quota window, or the client would be muted for
+    // minutes.
     if follower.is_none()
         && let Some(burst) = call.context.quotas.burst(Kind::Fetch, call.quota_client())
     {
         max_bytes = max_bytes.min(burst as usize);
     }
+
     Limits {
         max_bytes,
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
         max_wait: max_wait(request.max_wait_ms, &config),
         read_committed: request.isolation_level == 1,
         from_any_replica: follower.is_none() && call.version >= 11,
-        rack: fetch_nearby::rack(call, request).filter(|_| follower.is_none()),
+        rack: if follower.is_none() { fetch_nearby::rack(call, request) } else { None },
         follower,
     }
 }
 
-/// A client that disappears while its fetch waits is noticed only afterwards. So a fetch waits no longer than an idle
+/// Limits the wait that a client asks for to `connections.max.idle.ms`. A client that disappears
+/// while its fetch waits is noticed only afterwards, so a fetch waits no longer than an idle
 /// connection may stay open.
 pub(in crate::api) fn max_wait(asked_ms: i32, config: &Config) -> Duration {
     let asked_ms = u64::try_from(asked_ms).unwrap_or(0);
@@ -296,7 +321,8 @@ pub(in crate::api) fn max_wait(asked_ms: i32, config: &Config) -> Duration {
     Duration::from_millis(asked_ms.min(idle_ms))
 }
 
-fn wanted(call: &Call, request: &FetchRequest) -> Vec<Wanted> {
+/// The partitions that `request` names, with their offsets and limits.
+fn wanted_partitions(call: &Call, request: &FetchRequest) -> Vec<Wanted> {
     let mut wanted = Vec::new();
     for topic in &request.topics {
         let reference = topic_ref(call, &topic.topic_id, &topic.topic);
@@ -317,7 +343,8 @@ fn wanted(call: &Call, request: &FetchRequest) -> Vec<Wanted> {
     wanted
 }
 
-fn forgotten(call: &Call, request: &FetchRequest) -> Vec<(TopicRef, i32)> {
+/// The partitions that `request` removes from its session.
+fn forgotten_partitions(call: &Call, request: &FetchRequest) -> Vec<(TopicRef, i32)> {
     let mut forgotten = Vec::new();
     for topic in &request.forgotten_topics_data {
         let reference = topic_ref(call, &topic.topic_id, &topic.topic);

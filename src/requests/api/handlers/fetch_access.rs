@@ -12,58 +12,78 @@ use vltava_protocol::types::{TopicIdPartition, Uuid};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::turns::pause_if_due;
 
-/// For each partition the error if the caller may not read it; empty without an authorizer. Checked once for each
-/// topic, however long the request waits.
-pub(super) async fn refused(
+/// Checks whether the caller may read the partitions in `wanted`. Returns for each partition its
+/// error, or `None` if it may be read. The list is empty if the node has no authorizer.
+///
+/// A consumer is checked once for each topic, however long its request waits.
+pub(super) async fn check_permissions(
     call: &Call,
     wanted: &[Wanted],
     from_follower: bool,
 ) -> Vec<Option<ErrorCode>> {
-    if !call.is_guarded() {
+    if !call.has_authorizer() {
         return Vec::new();
     }
+
+    // Brokers need one permission on the cluster, whatever they read.
     if from_follower || call.is_table_writer() {
         let is_allowed = call.may_cluster(&permissions::FETCH_AS_FOLLOWER).await;
         return vec![(!is_allowed).then_some(permissions::FETCH.error); wanted.len()];
     }
+
+    // Like Kafka's, the authorizer's log tells how often a request names each topic.
     let image = call.context.image();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let names: Vec<Option<&str>> = wanted.iter().map(|wanted| topic_of(&image, wanted)).collect();
+    let names: Vec<Option<&str>> = wanted.iter().map(|wanted| topic_name(&image, wanted)).collect();
     for name in names.iter().flatten() {
         pause_if_due().await;
         *counts.entry(name).or_default() += 1;
     }
-    call.look_ahead(&permissions::FETCH, counts.iter().map(|(name, count)| (*name, *count))).await;
+
+    call.prefetch_decisions(
+        &permissions::FETCH,
+        counts.iter().map(|(name, count)| (*name, *count)),
+    )
+    .await;
     let mut denied = BTreeSet::new();
     for (name, count) in counts {
         pause_if_due().await;
-        if !call.may_all(&permissions::FETCH, name, count).await {
+        if !call.may_with_references(&permissions::FETCH, name, count).await {
             denied.insert(name);
         }
     }
-    let refusal = |name: &Option<&str>| match name {
-        Some(name) => denied.contains(name).then_some(permissions::FETCH.error),
-        // The topic may have appeared meanwhile, and was not checked.
-        None => Some(ErrorCode::UnknownTopicId),
-    };
-    names.iter().map(refusal).collect()
+
+    names
+        .iter()
+        .map(|name| match name {
+            Some(name) => denied.contains(name).then_some(permissions::FETCH.error),
+            // The id was unknown, so nothing was checked. The topic may have appeared since, and
+            // must not be read.
+            None => Some(ErrorCode::UnknownTopicId),
+        })
+        .collect()
 }
 
-/// The topic's name, if the topic exists.
-fn topic_of<'a>(image: &'a Image, wanted: &'a Wanted) -> Option<&'a str> {
+/// The name of the partition's topic, or `None` if the request gives an id that `image` does not
+/// have.
+fn topic_name<'a>(image: &'a Image, wanted: &'a Wanted) -> Option<&'a str> {
     match &wanted.topic {
         TopicRef::Name(name) => Some(name),
         TopicRef::Id(id) => image.topics.name(*id).map(|name| &**name),
     }
 }
 
-/// The replica, if this node has it.
-pub(super) fn find(
+/// Finds this node's replica of a partition.
+///
+/// # Errors
+/// `NOT_LEADER_OR_FOLLOWER` if other nodes have the replicas. `UNKNOWN_TOPIC_ID` for an unknown id,
+/// and `UNKNOWN_TOPIC_OR_PARTITION` for an unknown name or partition.
+pub(super) fn find_replica(
     call: &Call,
     wanted: &Wanted,
     is_follower: bool,
 ) -> Result<Arc<Replica>, ErrorCode> {
-    let (topic_id, unknown) = match &wanted.topic {
+    let (topic_id, unknown_topic_error) = match &wanted.topic {
         TopicRef::Id(id) => (*id, ErrorCode::UnknownTopicId),
         TopicRef::Name(name) => (
             call.context.image().topics.id(name).unwrap_or(Uuid::ZERO),
@@ -71,6 +91,7 @@ pub(super) fn find(
         ),
     };
     let id = TopicIdPartition { topic_id, partition: wanted.partition };
+
     if is_follower && let Some(replica) = call.context.partitions.get(&id) {
         // The replica may exist before this node publishes the metadata, and producers may already wait for this
         // follower.
@@ -80,7 +101,7 @@ pub(super) fn find(
         ErrorCode::UnknownTopicOrPartition
             if call.context.image().topics.by_id(topic_id).is_none() =>
         {
-            unknown
+            unknown_topic_error
         }
         code => code,
     })

@@ -27,11 +27,12 @@ use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{NONE, NodeId};
 use vltava_protocol::wire::codec::{EncodeError, Wire};
 use vltava_protocol::wire::messages::fetch::{
-    FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+    FetchRequest, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use vltava_runtime::turns::pause_among;
 
-/// Encodes the partitions that are marked in `included`.
+/// Encodes the response with the partitions that are marked in `included`. `wanted`, `reads` and
+/// `included` have the same order.
 pub(in crate::api) async fn build(
     call: &Call,
     session_id: i32,
@@ -40,15 +41,17 @@ pub(in crate::api) async fn build(
     included: &[bool],
 ) -> Answer {
     let mut reads = reads.into_inner();
-    let mut shown: SmallVec<[_; 7]> = wanted
+    let mut partitions: SmallVec<[_; 7]> = wanted
         .iter()
         .zip(&mut reads)
         .zip(included)
         .filter(|(_, included)| **included)
-        .map(|(shown, _)| shown)
+        .map(|(partition, _)| partition)
         .collect();
-    let nodes = if call.version >= 16 { tell_leaders(call, &mut shown) } else { Vec::new() };
-    match encode(call.head(), session_id, &mut shown, nodes).await {
+
+    let nodes =
+        if call.version >= 16 { fill_in_leaders(call, &mut partitions) } else { Vec::new() };
+    match encode(call.head(), session_id, &mut partitions, nodes).await {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
             tracing::error!(version = call.version, %error, "fetch response cannot be encoded");
@@ -58,10 +61,10 @@ pub(in crate::api) async fn build(
 }
 
 /// Fills in the current leader of each partition that another node leads, and returns those nodes' endpoints (KIP-951).
-fn tell_leaders(call: &Call, shown: &mut [(&Wanted, &mut Read)]) -> Vec<NodeEndpoint> {
+fn fill_in_leaders(call: &Call, partitions: &mut [(&Wanted, &mut Read)]) -> Vec<NodeEndpoint> {
     let image = call.context.image.load();
     let mut leaders: Vec<NodeId> = Vec::new();
-    for (wanted, read) in shown {
+    for (wanted, read) in partitions {
         let Some(leader) = read.leader() else { continue };
         // This node has no replica of the partition, so only the metadata says who leads it.
         if leader.leader_epoch == NONE
@@ -75,38 +78,47 @@ fn tell_leaders(call: &Call, shown: &mut [(&Wanted, &mut Read)]) -> Vec<NodeEndp
             leaders.push(leader.leader_id);
         }
     }
-    let endpoint = |node_id| {
-        let (host, port, rack) = call.way_to(&image, node_id)?;
-        Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
-    };
-    leaders.into_iter().filter_map(endpoint).collect()
+
+    leaders
+        .into_iter()
+        .filter_map(|node_id| {
+            let (host, port, rack) = call.broker_address(&image, node_id)?;
+            Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+        })
+        .collect()
 }
 
+/// Writes the frame. `nodes` are the endpoints of the leaders that the response refers to.
 async fn encode(
     head: Head,
     session_id: i32,
-    shown: &mut [(&Wanted, &mut Read)],
+    partitions: &mut [(&Wanted, &mut Read)],
     nodes: Vec<NodeEndpoint>,
 ) -> Result<Outgoing, EncodeError> {
     let version = head.version;
-    let mut rope = Rope::begin::<FetchRequest>(head, shown.iter().map(|(_, read)| read.bytes()))?;
+    let mut rope =
+        Rope::begin::<FetchRequest>(head, partitions.iter().map(|(_, read)| read.bytes()))?;
     rope.writer.i32(0); // throttle time
     if version >= 7 {
-        rope.writer.i16(0);
+        rope.writer.i16(0); // error code
         rope.writer.i32(session_id);
     }
+
     // Partitions of the same topic in a row share its header.
-    rope.count(shown.chunk_by(|one, next| one.0.topic == next.0.topic).count());
-    let count = shown.len();
-    for group in shown.chunk_by_mut(|one, next| one.0.topic == next.0.topic) {
-        topic(&mut rope, &group[0].0.topic)?;
+    rope.count(partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic).count());
+    let count = partitions.len();
+    for group in partitions.chunk_by_mut(|(left, _), (right, _)| left.topic == right.topic) {
+        let (first, _) = &group[0];
+        write_topic(&mut rope, &first.topic)?;
         rope.count(group.len());
         for (_, read) in group {
             pause_among(count).await;
-            partition(&mut rope, read)?;
+            write_partition(&mut rope, read)?;
         }
         rope.no_tags();
     }
+
+    // The endpoints are the response's tagged field 0.
     if nodes.is_empty() {
         rope.no_tags();
     } else {
@@ -116,7 +128,7 @@ async fn encode(
     Ok(rope.finish())
 }
 
-fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
+fn write_topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
     let version = rope.version;
     match topic {
         TopicRef::Id(id) => rope.writer.put(id.as_bytes()),
@@ -125,21 +137,27 @@ fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
     Ok(())
 }
 
-/// Encodes a partition with empty records, then replaces those by the real length and the records. They are at the end,
-/// or before the number of tagged fields, which `data` never has beside records.
-fn partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
+/// Writes one partition of the response, and takes its records out of `read`.
+///
+/// The generated codec writes the partition with empty records, which are then replaced by the real
+/// length and the records. That works because the records are the last field. Only the number of
+/// tagged fields follows, and `data` has none of those if there are records.
+fn write_partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
+    // Vltava's own tagged fields, which only followers get.
     let removals = read.removals.as_ref().map(|removals| (tag::REMOVALS, removals.encode()));
     let tags = [
         read.sent.map(|sent| (tag::STREAM, sent.encode())),
         read.complete_from.map(|offset| (tag::COMPLETE_FROM, offset.to_be_bytes().to_vec())),
         removals,
     ];
+
     let Read { data, slices, .. } = read;
     // Loaded before the length is written, so that a read error becomes the partition's error.
     if let Err(error) = rope.load(slices) {
         tracing::error!(partition = data.partition_index, %error, "records cannot be read");
         *data = unreadable(data);
     }
+
     data.records = Some(Bytes::new());
     // Clients up to Fetch v5 do not know KAFKA_STORAGE_ERROR, and would give up.
     if rope.version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
@@ -148,6 +166,7 @@ fn partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
     if rope.version < 12 {
         data.current_leader = LeaderIdAndEpoch::default();
     }
+    // Without records, only the removals are sent, and the codec can write them.
     if let [.., Some((tag, removals))] = &tags
         && slices.is_empty()
         && rope.flexible
@@ -158,21 +177,51 @@ fn partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
     if slices.is_empty() {
         return Ok(());
     }
-    // Empty records are `1` as a compact length and `0` tags, two bytes; or four bytes of length.
-    let tail = if rope.flexible { 2 } else { 4 };
+
+    // Cut off the empty records: a compact length and the number of tags, one byte each, or four
+    // bytes of length.
+    let empty_records_bytes = if rope.flexible { 2 } else { 4 };
     let written = rope.writer.len();
-    rope.writer.buffer().truncate(written - tail);
+    rope.writer.buffer().truncate(written - empty_records_bytes);
     rope.records(std::mem::take(slices));
     if !rope.flexible {
         return Ok(());
     }
+
     rope.writer.tag_count(tags.iter().flatten().count())?;
-    tags.iter().flatten().try_for_each(|(tag, bytes)| {
+    for (tag, bytes) in tags.iter().flatten() {
         rope.writer.tagged(*tag, |writer| {
             writer.put(bytes);
             Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+/// The topics of the response to a request that fails as a whole, with `code` at each partition.
+/// Clients before version 13 look for the error there.
+pub(super) fn refuse_each_partition(
+    request: &FetchRequest,
+    code: ErrorCode,
+) -> Vec<FetchableTopicResponse> {
+    request
+        .topics
+        .iter()
+        .map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| PartitionData {
+                partition_index: partition.partition,
+                error_code: code.code(),
+                high_watermark: -1,
+                records: Some(Bytes::new()),
+                ..Default::default()
+            });
+            FetchableTopicResponse {
+                topic: topic.topic.clone(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
         })
-    })
+        .collect()
 }
 
 /// The response for a partition whose records cannot be read.
@@ -298,7 +347,7 @@ mod tests {
                         wanted.push(wanted_of(named, index));
                         let (data, places) = partition(index, version);
                         let slices = places.iter().map(|(at, len)| records.slice(*at, *len));
-                        reads.push(Read::of(data.clone(), slices.collect()));
+                        reads.push(Read::with_slices(data.clone(), slices.collect()));
                         let all: Vec<&[u8]> =
                             places.iter().map(|(at, len)| &records.bytes[*at..at + len]).collect();
                         topic
@@ -334,7 +383,7 @@ mod tests {
             let head = Head { version, correlation_id: 7 };
             let data = PartitionData { error_code: storage.code(), ..Default::default() };
             let wanted = wanted_of(TopicRef::Name("t".into()), 0);
-            let shown = &mut [(&wanted, &mut Read::of(data, Vec::new()))];
+            let shown = &mut [(&wanted, &mut Read::with_slices(data, Vec::new()))];
             let answer = encode(head, 0, shown, Vec::new()).await.unwrap();
             let answer = Bytes::from(flat(answer)).slice(LENGTH_BYTES..);
             let answer = exchange::decode::<FetchRequest>(answer, version).unwrap();

@@ -20,7 +20,9 @@ const OPENING: Offset = -1;
 
 /// Loads the records of one partition of a session from disk, in the background.
 pub(in crate::api) struct Loader<'a> {
+    /// The partition's last load, which its session keeps between requests.
     pub(super) load: &'a mut Option<Box<Load>>,
+    /// Gets a notification for `slot` when a load ends.
     pub(super) news: &'a Arc<News>,
     pub(super) slot: Slot,
 }
@@ -32,36 +34,42 @@ enum State {
     Needless,
     /// There is no load for this offset, but the last load showed that the following records are not cached.
     Needed,
+    /// The load for this offset is under way.
     Running,
+    /// The load for this offset has ended.
     Ended,
 }
 
 impl Loader<'_> {
     fn state(&self, from: Offset) -> State {
-        match self.load.as_deref().map(|load| (load.from == from, load.ended.get())) {
-            Some((true, None)) => State::Running,
-            Some((true, Some(_))) => State::Ended,
-            Some((false, Some(true))) => State::Needed,
-            _ => State::Needless,
+        let Some(load) = self.load.as_deref() else { return State::Needless };
+        if load.from == from {
+            return if load.ended.get().is_some() { State::Ended } else { State::Running };
         }
+        if load.ended.get() == Some(&true) { State::Needed } else { State::Needless }
     }
 
-    /// Starts loading records from disk. Load errors are ignored: the read that follows reports them.
+    /// Runs `work` in a task of its own, as the load for the offset `from`. `work` returns whether
+    /// the following records are not cached either. It ignores errors: the read that follows
+    /// reports them.
     fn start(&mut self, from: Offset, work: impl Future<Output = bool> + 'static) {
         let ended = Arc::new(OnceLock::new());
         let news = self.news.clone();
         let slot = self.slot;
-        let end = ended.clone();
+        let ended_in_task = ended.clone();
         let task = task::spawn(async move {
-            let is_old = work.await;
-            end.get_or_init(|| is_old);
+            let more_is_uncached = work.await;
+            ended_in_task.get_or_init(|| more_is_uncached);
             news.wake(slot);
         });
         *self.load = Some(Box::new(Load { from, ended, task: task.abort_handle() }));
     }
 }
 
-/// The view of the open log; none while it is being opened.
+/// Returns the view of the replica's log, and opens the log if it is at rest.
+///
+/// With a `loader` the log is opened in the background, and the result is `None` until that has
+/// ended.
 pub(super) async fn open(
     replica: &Arc<Replica>,
     loader: &mut Option<Loader<'_>>,
@@ -69,54 +77,74 @@ pub(super) async fn open(
     if let Some(view) = replica.open_view() {
         return Ok(Some(view));
     }
-    match loader.as_mut().map(|loader| (loader.state(OPENING), loader)) {
-        Some((State::Running, _)) => Ok(None),
-        Some((State::Needless | State::Needed, loader)) => {
-            let replica = replica.clone();
-            loader.start(OPENING, async move {
-                drop(replica.device().unless_stuck(replica.view()).await);
-                false
-            });
-            Ok(None)
-        }
-        Some((State::Ended, _)) | None => {
-            Box::pin(replica.device().unless_stuck(replica.view())).await?.map(Some)
+
+    if let Some(loader) = loader {
+        match loader.state(OPENING) {
+            State::Running => return Ok(None),
+            State::Needless | State::Needed => {
+                let replica = replica.clone();
+                loader.start(OPENING, async move {
+                    drop(replica.device().unless_stuck(replica.view()).await);
+                    false
+                });
+                return Ok(None);
+            }
+            // The log is still not open, so open it here, to get the error.
+            State::Ended => {}
         }
     }
+    Box::pin(replica.device().unless_stuck(replica.view())).await?.map(Some)
 }
 
-/// The records of `range`; none while they are being loaded. Slices of up to `copy_max` bytes may be copied.
+/// Reads the records of `range`: at once if they are in the page cache, and otherwise on another
+/// thread.
+///
+/// With a `loader` the fetch does not wait for that thread, and the result is `None` until the load
+/// has ended. Slices of up to `copy_max` bytes may be copied.
 pub(super) async fn read(
     replica: &Arc<Replica>,
     view: &PartitionView,
-    (mut range, copy_max): (ReadRange, usize),
+    mut range: ReadRange,
+    copy_max: usize,
     loader: Option<Loader<'_>>,
 ) -> Result<Option<FetchData>, Error> {
     if range.max_bytes == 0 && !range.min_one {
         // No batch fits into the response, so the range is made empty.
         range.up_to = range.up_to.min(range.from);
     }
-    let state = loader.as_ref().filter(|_| range.from < range.up_to).map(|it| it.state(range.from));
+    let state = match &loader {
+        Some(loader) if range.from < range.up_to => Some(loader.state(range.from)),
+        _ => None,
+    };
     if state == Some(State::Running) {
         return Ok(None);
     }
-    // Even probing for uncached pages makes the kernel start to read them, on this thread.
+
+    // Skip the cache if the records are known not to be there. Even probing for uncached pages
+    // makes the kernel start to read them, on this thread.
     if state != Some(State::Needed)
         && let Some(found) = view.read_cached(range, copy_max)
     {
         return found.map(Some);
     }
-    match loader.filter(|_| state != Some(State::Ended)) {
-        Some(mut loader) => {
-            let replica = replica.clone();
-            loader.start(range.from, async move {
-                match state {
-                    Some(State::Needed) => replica.prefetch(range).await.unwrap_or(false),
-                    _ => replica.load(range, 0).await.is_ok_and(|(_, is_old)| is_old),
-                }
-            });
-            Ok(None)
-        }
-        None => Box::pin(replica.load(range, copy_max)).await.map(|(found, _)| Some(found)),
+
+    if let Some(mut loader) = loader
+        && state != Some(State::Ended)
+    {
+        let replica = replica.clone();
+        loader.start(range.from, async move {
+            if state == Some(State::Needed) {
+                // For a reader that stays in old records, the kernel only has to read ahead.
+                replica.prefetch(range).await.unwrap_or(false)
+            } else {
+                replica.load(range, 0).await.is_ok_and(|(_, more_is_uncached)| more_is_uncached)
+            }
+        });
+        return Ok(None);
     }
+
+    // There is no loader, or its load has not brought the records into the cache: wait for the
+    // disk.
+    let (found, _) = Box::pin(replica.load(range, copy_max)).await?;
+    Ok(Some(found))
 }

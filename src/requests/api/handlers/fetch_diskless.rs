@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fetch_read::Read;
+use super::fetch_read::{Read, Room};
 use super::fetch_remote::{Source, failed};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
@@ -28,39 +28,50 @@ pub(super) const REFERENCES_BYTES_MAX: usize = 256 << 10;
 /// The longest wait before the cache is checked again. It may get free space without any download ending.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Replaces the references in `read` with the real batches. `room` is the space left in the response, and whether a
-/// larger first batch is sent anyway. `download` is set if the partition waits for an object.
+/// Replaces the references in `read` with the real batches, as far as their objects are cached and
+/// `room` allows.
+///
+/// If the first object is still being downloaded, the result has no records, and `download` is set
+/// to a channel that signals the end of downloads.
 pub(super) fn resolve(
     call: &Call,
-    (replica, wanted): (&Arc<Replica>, &Wanted),
-    (left, min_one): (usize, bool),
+    replica: &Arc<Replica>,
+    wanted: &Wanted,
+    room: Room,
     mut read: Read,
     download: &mut Option<watch::Receiver<()>>,
 ) -> Read {
-    let slices = std::mem::take(&mut read.slices);
-    let mut stored = Vec::new();
-    let is_read = slices.iter().all(|slice| slice.read_into(&mut stored).is_ok());
-    let Some(diskless) = call.context.partitions.diskless().filter(|_| is_read) else {
+    let mut references = Vec::new();
+    for slice in &std::mem::take(&mut read.slices) {
+        if slice.read_into(&mut references).is_err() {
+            return failed(read, ErrorCode::KafkaStorageError);
+        }
+    }
+    let Some(diskless) = call.context.partitions.diskless() else {
         return failed(read, ErrorCode::KafkaStorageError);
     };
+
     let limit = usize::try_from(wanted.max_bytes).unwrap_or(0);
+    // Subscribe before looking into the cache, so that no download ends unnoticed.
     let downloads = diskless.downloads();
-    match diskless.resolve_cached(&stored, (limit.min(left), min_one)) {
+    match diskless.resolve_cached(&references, (limit.min(room.left), room.min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
             // New records in this partition must not wake the waiting fetch.
             read.end = None;
             read.is_behind = false;
-            read.counted = if is_loading { 0 } else { limit };
+            read.counted_bytes = if is_loading { 0 } else { limit };
             if is_loading {
                 read.source = Source::Remote;
-                read.withheld = Some(Instant::now() + PAUSE);
+                read.withheld_until = Some(Instant::now() + PAUSE);
                 *download = Some(downloads);
             }
             read
         }
         Ok(Resolved { batches, is_cut, .. }) => {
-            let is_full = is_cut || read.counted > stored.len();
-            read.counted = if is_full { batches.len().max(limit) } else { batches.len() };
+            // The partition has reached its limit if the batches were cut, or the references before
+            // them.
+            let is_full = is_cut || read.counted_bytes > references.len();
+            read.counted_bytes = if is_full { batches.len().max(limit) } else { batches.len() };
             read.slices = vec![RecordsSlice::in_memory(batches.into())];
             read
         }
@@ -68,7 +79,7 @@ pub(super) fn resolve(
         // shared objects are deleted.
         Err(_) if is_copied(replica, wanted) => {
             read.source = Source::Remote;
-            read.counted = 0;
+            read.counted_bytes = 0;
             read.is_behind = false;
             read
         }
@@ -77,6 +88,7 @@ pub(super) fn resolve(
     }
 }
 
+/// Whether the offset to fetch has been copied to a remote segment.
 fn is_copied(replica: &Replica, wanted: &Wanted) -> bool {
     let highest = replica.open_view().and_then(|view| view.highest_remote_offset());
     highest.is_some_and(|highest| wanted.fetch_offset <= highest)

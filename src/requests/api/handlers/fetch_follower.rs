@@ -34,7 +34,7 @@ pub(in crate::api) struct Follower {
 }
 
 impl Follower {
-    /// The broker with this id and epoch, as the metadata has it now.
+    /// Describes the follower `id`, and checks in the current metadata whether it may be in sync.
     pub(in crate::api) fn new(
         call: &Call,
         id: NodeId,
@@ -42,10 +42,10 @@ impl Follower {
         session: SessionPlace,
         unanswered: Option<u8>,
     ) -> Self {
-        let is_same = |epoch| broker_epoch == i64::from(NONE) || broker_epoch == epoch;
         let image = call.context.image.load();
-        let broker = image.cluster.broker(id);
-        let is_eligible = broker.is_some_and(|broker| broker.is_active() && is_same(broker.epoch));
+        let is_eligible = image.cluster.broker(id).is_some_and(|broker| {
+            broker.is_active() && (broker_epoch == i64::from(NONE) || broker_epoch == broker.epoch)
+        });
         Self { id, broker_epoch, is_eligible, session, unanswered }
     }
 
@@ -58,8 +58,8 @@ impl Follower {
         self.session.0
     }
 
-    /// Whether this follower would store an encrypted topic in clear. The controller cannot always keep such a broker
-    /// out: it may run Kafka itself, and does not see the brokers' files.
+    /// Whether this follower would store an encrypted topic unencrypted. The controller cannot
+    /// always keep such a broker out: it may run Kafka itself, and does not see the brokers' files.
     pub(in crate::api) fn would_store_in_clear(&self, call: &Call, replica: &Replica) -> bool {
         call.session.software.get().is_none_or(|(name, _)| !identity::is_own(name))
             && replica.settings().log.encryption_key.is_some()
@@ -76,8 +76,11 @@ impl Follower {
         replica.is_in_sync(self.id)
     }
 
-    /// Tells a follower at `from` that lags how far tombstones and markers are gone. Called after the records were
-    /// read, since compaction raises that offset before it replaces them.
+    /// Adds to `read` how far compaction has removed tombstones and markers, if the follower, which
+    /// fetches at `from`, lags behind.
+    ///
+    /// Must be called after the records were read, because compaction raises that offset before it
+    /// replaces them.
     pub(super) fn explain_gaps(
         &self,
         replica: &Replica,
@@ -86,7 +89,8 @@ impl Follower {
         read: &mut Read,
     ) {
         let view = replica.shared_view();
-        // A follower counts as in sync before the gap at the end of a log, so it must not cut its own because of that.
+        // A follower counts as in sync before the gap at the end of a log, so that gap must not
+        // make it cut its log.
         let is_in_final_gap = view.behind_gap(from) > from;
         if is_in_final_gap || from < view.high_watermark() || !self.is_in_sync(replica) {
             read.complete_from = Some(if is_in_final_gap { from } else { view.complete_from() });
@@ -127,13 +131,16 @@ impl Follower {
         }
     }
 
-    /// Reports the follower's fetch offset to the leader as its log end offset. The caller has compared both logs.
+    /// Reports the follower's fetch offset to the leader as its log end offset. `leader_epoch` and
+    /// `leader_end` are the leader's at the time of the read. The caller has checked that the logs
+    /// have not diverged.
     pub(in crate::api) fn report(
         &self,
         call: &Call,
         replica: &Arc<Replica>,
         wanted: &Wanted,
-        (leader_epoch, leader_end): (LeaderEpoch, Offset),
+        leader_epoch: LeaderEpoch,
+        leader_end: Offset,
         now: Millis,
     ) -> Result<(), ErrorCode> {
         let progress = Progress {
@@ -147,15 +154,19 @@ impl Follower {
             session: self.session,
             unanswered: self.unanswered.unwrap_or(0),
         };
+
+        // If this log lacks records before its start that an in-sync follower still has, another
+        // replica should lead.
         let missing = replica.shared_view().missing_start();
-        if missing.is_some_and(|it| (0..it.end).contains(&wanted.log_start_offset))
+        if missing.is_some_and(|missing| (0..missing.end).contains(&wanted.log_start_offset))
             && self.is_in_sync(replica)
         {
             replica.resign_for_start(now);
         }
+
         match replica.follower_fetched(&progress, now) {
-            Ok(proposes) => {
-                if proposes {
+            Ok(proposes_isr_change) => {
+                if proposes_isr_change {
                     call.context.partitions.note_proposal(replica.id);
                 }
                 Ok(())
@@ -169,20 +180,22 @@ impl Follower {
     }
 }
 
-/// Adds the reasons for the log's start to a follower's response, if it starts earlier or records are missing.
+/// Adds the reasons for the start of the leader's log to a follower's response, if the follower's
+/// log starts earlier or the leader's lacks records before its start.
 pub(super) fn explain_start(replica: &Replica, wanted: &Wanted, read: &mut Read) {
     let view = replica.shared_view();
     if wanted.log_start_offset < read.data.log_start_offset || view.missing_start().is_some() {
         let removals = read
             .removals
             .get_or_insert_with(|| Box::new(Removals { compacted_to: 0, ..view.removals() }));
-        // Kafka and earlier releases would delete up to any start.
-        let harmless = removals.explained_start.max(wanted.log_start_offset);
-        read.data.log_start_offset = read.data.log_start_offset.min(harmless);
+        // Kafka and earlier releases would delete up to any start, so report only as much as has a
+        // reason.
+        let safe_start = removals.explained_start.max(wanted.log_start_offset);
+        read.data.log_start_offset = read.data.log_start_offset.min(safe_start);
     }
 }
 
-/// The rate that a throttled partition shares with others; none for all other partitions.
+/// `leader.replication.throttled.rate` if this replica is throttled, and otherwise `None`.
 fn leader_rate(call: &Call, replica: &Replica) -> Option<i64> {
     let settings = replica.settings();
     let throttled = &settings.config.leader_replication_throttled_replicas;

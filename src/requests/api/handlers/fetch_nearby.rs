@@ -24,12 +24,12 @@ pub(in crate::api) fn replica_in(
     offset: Offset,
 ) -> Option<NodeId> {
     let image = call.context.image();
-    let is_here = |node: NodeId| {
+    let is_in_rack = |node: NodeId| {
         let broker = image.cluster.broker(node).filter(|broker| !broker.fenced);
         broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
     };
-    if is_here(call.context.node_id) {
+    if is_in_rack(call.context.node_id) {
         return None;
     }
-    replica.in_sync_with(offset).into_iter().find(|node| is_here(*node))
+    replica.in_sync_with(offset).into_iter().find(|node| is_in_rack(*node))
 }

@@ -11,6 +11,7 @@
 
 use bytes::Bytes;
 
+use super::fetch_answer::refuse_each_partition;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
@@ -27,37 +28,42 @@ use vltava_raft::voters::ReplicaKey;
 /// The largest response in bytes, whatever the request says.
 const BYTES_MAX: usize = 8 << 20;
 
+/// Checks the sender and the request, fetches from the metadata log, and adds the current leader to
+/// the response.
 pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
-    let whole = |code: ErrorCode| FetchResponse { error_code: code.code(), ..Default::default() };
     if let Err(code) = check_sender(&call, &permissions::FETCH_METADATA).await {
-        let responses = if call.version < 13 { denied(&request, code) } else { Vec::new() };
-        return FetchResponse { responses, ..whole(code) };
+        let responses =
+            if call.version < 13 { refuse_each_partition(&request, code) } else { Vec::new() };
+        return FetchResponse { responses, ..refused(code) };
     }
+
     let quorum = &call.context.quorum;
     let tags = &request.unknown_tags;
     let fetcher = request.replica_state.replica_id.max(request.replica_id);
     if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
         quorum.note_other_cluster(tags, fetcher);
-        return whole(code);
+        return refused(code);
     }
     if let Err(code) = quorum.admit(tags, Some(fetcher)) {
-        return FetchResponse { unknown_tags: quorum.lineage_for(tags, true), ..whole(code) };
+        return FetchResponse { unknown_tags: quorum.lineage_for(tags, true), ..refused(code) };
     }
-    let [topic] = &request.topics[..] else { return whole(ErrorCode::InvalidRequest) };
-    let [partition] = &topic.partitions[..] else { return whole(ErrorCode::InvalidRequest) };
-    let named = if call.version >= 13 {
+
+    let [topic] = &request.topics[..] else { return refused(ErrorCode::InvalidRequest) };
+    let [partition] = &topic.partitions[..] else { return refused(ErrorCode::InvalidRequest) };
+    let names_metadata_log = if call.version >= 13 {
         topic.topic_id == Uuid::ONE
     } else {
         topic.topic == METADATA_TOPIC
     };
-    if !named || partition.partition != 0 {
-        return whole(ErrorCode::InvalidRequest);
+    if !names_metadata_log || partition.partition != 0 {
+        return refused(ErrorCode::InvalidRequest);
     }
-    let nonsense = partition.fetch_offset < 0
+
+    let is_invalid = partition.fetch_offset < 0
         || partition.last_fetched_epoch < 0
         || partition.current_leader_epoch < 0
         || request.max_wait_ms < 0;
-    let data = if nonsense {
+    let data = if is_invalid {
         let log_start_offset =
             call.context.quorum.view().map_or(-1, |view| view.log_start_offset());
         let error_code = ErrorCode::InvalidRequest.code();
@@ -70,34 +76,24 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
             ..Default::default()
         }
     } else {
-        let ask = asked(&call, &request, partition);
-        if let Some(replica) = ask.replica {
+        let query = log_query(&call, &request, partition);
+        if let Some(replica) = query.replica {
             call.context.quorum.presence().heard(replica.id, &call.session.alive);
         }
-        partition_data(call.context.quorum.fetch(ask).await)
+        partition_data(call.context.quorum.fetch(query).await)
     };
+
+    // A fetcher that must load a snapshot needs the whole lineage of the log.
     let unknown_tags = quorum.lineage_for(tags, data.snapshot_id.end_offset >= 0);
     FetchResponse { unknown_tags, ..answer(&call, topic, data) }
 }
 
-/// The partitions of a request without permission. Clients before version 13 look for the error in each of them.
-fn denied(request: &FetchRequest, code: ErrorCode) -> Vec<FetchableTopicResponse> {
-    let partition = |partition: &FetchPartition| PartitionData {
-        partition_index: partition.partition,
-        error_code: code.code(),
-        high_watermark: -1,
-        records: Some(Bytes::new()),
-        ..Default::default()
-    };
-    let topic = |topic: &FetchTopic| FetchableTopicResponse {
-        topic: topic.topic.clone(),
-        partitions: topic.partitions.iter().map(partition).collect(),
-        ..Default::default()
-    };
-    request.topics.iter().map(topic).collect()
+/// The response to a request that fails as a whole.
+fn refused(code: ErrorCode) -> FetchResponse {
+    FetchResponse { error_code: code.code(), ..Default::default() }
 }
 
-fn asked(call: &Call, request: &FetchRequest, partition: &FetchPartition) -> LogQuery {
+fn log_query(call: &Call, request: &FetchRequest, partition: &FetchPartition) -> LogQuery {
     let id = if call.version >= 15 { request.replica_state.replica_id } else { request.replica_id };
     LogQuery {
         replica: (id >= 0).then_some(ReplicaKey::new(id, partition.replica_directory_id)),
@@ -109,6 +105,8 @@ fn asked(call: &Call, request: &FetchRequest, partition: &FetchPartition) -> Log
     }
 }
 
+/// Converts the quorum's answer: records, the point of divergence, a snapshot to fetch, or an
+/// error.
 fn partition_data(answer: LogAnswer) -> PartitionData {
     let mut data = PartitionData {
         high_watermark: answer.high_watermark,
@@ -117,7 +115,7 @@ fn partition_data(answer: LogAnswer) -> PartitionData {
         ..Default::default()
     };
     match answer.outcome {
-        Ok(FetchOutcome::Records(found)) => match found.to_vec() {
+        Ok(FetchOutcome::Records(records)) => match records.to_vec() {
             Ok(bytes) => data.records = Some(bytes.into()),
             Err(error) => {
                 tracing::error!(%error, "cannot read the metadata log");
@@ -140,16 +138,19 @@ fn partition_data(answer: LogAnswer) -> PartitionData {
     data
 }
 
-fn answer(call: &Call, topic: &FetchTopic, data: PartitionData) -> FetchResponse {
+/// Builds the response around `data`, with the current leader as far as the version has fields for
+/// it.
+fn answer(call: &Call, topic: &FetchTopic, mut data: PartitionData) -> FetchResponse {
     let (leader_id, leader_epoch) = leader(call);
-    let mut data = data;
-    let mut node_endpoints = Vec::new();
     if call.version >= 12 {
         data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
     } else {
         // Versions before 12 lack the diverging epoch and snapshot id: such fetchers get no records, and retry.
-        (data.diverging_epoch, data.snapshot_id) = Default::default();
+        data.diverging_epoch = EpochEndOffset::default();
+        data.snapshot_id = SnapshotId::default();
     }
+
+    let mut node_endpoints = Vec::new();
     if let Some((node_id, host, port)) = leader_endpoint(call)
         && call.version >= 16
     {

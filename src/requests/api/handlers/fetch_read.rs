@@ -3,7 +3,8 @@
 //! `max_bytes` limits the whole response, and `partition_max_bytes` each partition. The first batch is sent whatever
 //! its size (KIP-74), or a reader with a smaller limit would never get past it. Batches are never cut.
 //!
-//! The reader determines the end of the visible records, which is also the offset that it waits for:
+//! Who reads decides where the visible records end. That is also the offset for which the fetch
+//! waits:
 //!
 //! ```text
 //! consumer                     high watermark
@@ -11,8 +12,8 @@
 //! follower                     end of the log
 //! ```
 //!
-//! For records that need the disk see `fetch_cold`.
-//! Records below the local log are in remote storage: see `fetch_remote`. For references see `fetch_diskless`.
+//! Other modules serve records that need the disk (`fetch_cold`), that are only in remote storage
+//! (`fetch_remote`), or that belong to a diskless topic (`fetch_diskless`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,7 @@ use vltava_replicas::partition::replica::Replica;
 /// The most bytes of decrypted records in one response, plus the last partition's batches. They stay in memory until
 /// the client has read them.
 const DECRYPTED_BYTES_MAX: usize = 4 << 20;
-/// Below this size, records are decrypted on the connection's thread.
+/// Up to this size, cached records are decrypted on the connection's thread.
 const DECRYPTED_HERE_MAX: usize = 64 << 10;
 
 /// The limits of one fetch.
@@ -53,6 +54,7 @@ pub(in crate::api) struct Limits {
     pub(in crate::api) max_bytes: usize,
     /// The fetch waits for so many bytes; 0 never waits.
     pub(in crate::api) min_bytes: usize,
+    /// The longest time to wait for `min_bytes`.
     pub(in crate::api) max_wait: Duration,
     /// Whether records of open transactions are withheld, and aborted transactions listed.
     pub(in crate::api) read_committed: bool,
@@ -72,10 +74,12 @@ impl Limits {
 
     /// The log offset up to which this reader may read, and on which it waits.
     pub(super) fn watch(&self) -> Watch {
-        match (self.follower.is_some(), self.read_committed) {
-            (true, _) => Watch::LogEnd,
-            (_, true) => Watch::LastStable,
-            _ => Watch::HighWatermark,
+        if self.follower.is_some() {
+            Watch::LogEnd
+        } else if self.read_committed {
+            Watch::LastStable
+        } else {
+            Watch::HighWatermark
         }
     }
 }
@@ -87,13 +91,14 @@ pub(in crate::api) struct Room {
     pub(in crate::api) left: usize,
     /// Whether a larger first batch is sent all the same.
     pub(in crate::api) min_one: bool,
-    /// Whether the records may come from memory. A reader's first look goes to the file, and so finds damage there.
+    /// Whether the records may come from the copy of the newest batches in memory. A reader's first
+    /// read of a partition goes to the file, and so finds damage there.
     pub(in crate::api) from_memory: bool,
 }
 
 /// Whether a partition has more for its reader after one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum Remainder {
     /// Unknown: the next request must read the partition again.
     Unknown,
     /// Nothing more until the partition sends a change notification.
@@ -114,7 +119,7 @@ pub(in crate::api) struct Read {
     pub(super) next_offset: Offset,
     /// The bytes that count towards `min_bytes`. A partition that has reached its limit counts as full: waiting would
     /// not bring more.
-    pub(super) counted: usize,
+    pub(super) counted_bytes: usize,
     /// Whether there are later segments, so that the next fetch will find more at once.
     pub(super) is_behind: bool,
     /// The end of a gap without records that starts at the fetch offset; −1 unless a read of the local log found no
@@ -122,12 +127,13 @@ pub(in crate::api) struct Read {
     pub(super) gap_end: Offset,
     /// The leader epoch in which the partition was read.
     pub(super) leader_epoch: LeaderEpoch,
-    /// The log end that this read saw. Only records beyond it are new, even if the limits left some out. None if there
-    /// is nothing to wait for.
+    /// The end of the visible records that this read saw. Only records beyond it are new, even if
+    /// the limits left some out. `None` if there is nothing to wait for.
     pub(super) end: Option<Offset>,
-    pub(super) rest: Rest,
+    /// Whether the partition must be read again.
+    pub(super) remainder: Remainder,
     /// The time until which a quota withholds the records.
-    pub(super) withheld: Option<Instant>,
+    pub(super) withheld_until: Option<Instant>,
     /// The topic's metrics; none for errors that clients handle by themselves.
     pub(super) traffic: Option<Arc<PartitionCounts>>,
     /// Whether the leader waits for the follower's next fetch.
@@ -140,14 +146,15 @@ pub(in crate::api) struct Read {
     pub(super) sent: Option<Sent>,
     /// For a follower that lags: see [`PartitionView::complete_from`].
     pub(super) complete_from: Option<Offset>,
-    /// For such a follower, and one that needs the reasons for the log's start.
+    /// What the leader has removed from its log: for a follower that lags, or that needs the
+    /// reasons for the log's start.
     pub(super) removals: Option<Box<Removals>>,
 }
 
 impl Read {
     /// Builds a read result for tests.
     #[cfg(test)]
-    pub(in crate::api) fn of(data: PartitionData, slices: Vec<RecordsSlice>) -> Self {
+    pub(in crate::api) fn with_slices(data: PartitionData, slices: Vec<RecordsSlice>) -> Self {
         Self { slices, ..Self::without_records(data) }
     }
 
@@ -161,13 +168,13 @@ impl Read {
             data,
             slices: Vec::new(),
             next_offset: NONE.into(),
-            counted: 0,
+            counted_bytes: 0,
             is_behind: false,
             gap_end: NONE.into(),
             leader_epoch: NONE,
             end: None,
-            rest: Rest::Unknown,
-            withheld: None,
+            remainder: Remainder::Unknown,
+            withheld_until: None,
             traffic: None,
             is_awaited: false,
             source: Source::Local,
@@ -204,18 +211,29 @@ impl Read {
         read
     }
 
+    /// Whether the records are references of a diskless topic, which a consumer cannot use.
+    pub(super) fn has_references(&self, replica: &Replica, limits: &Limits) -> bool {
+        !self.slices.is_empty() && limits.follower.is_none() && replica.is_diskless()
+    }
+
+    /// The size of the records.
     pub(in crate::api) fn bytes(&self) -> usize {
         self.slices.iter().map(|slice| slice.len).sum()
     }
 
     pub(in crate::api) fn error(&self) -> Option<ErrorCode> {
-        ErrorCode::from_code(self.data.error_code).filter(|_| self.data.error_code != 0)
+        if self.data.error_code == 0 {
+            return None;
+        }
+        ErrorCode::from_code(self.data.error_code)
     }
 
     /// The current leader for the response; none unless the partition was refused because another node leads it.
     pub(in crate::api) fn leader(&mut self) -> Option<&mut LeaderIdAndEpoch> {
-        let elsewhere = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
-        let is_elsewhere = self.error().is_some_and(|code| elsewhere.contains(&code));
+        let is_elsewhere = matches!(
+            self.error(),
+            Some(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+        );
         is_elsewhere.then_some(&mut self.data.current_leader)
     }
 
@@ -224,8 +242,8 @@ impl Read {
         &self.slices
     }
 
-    pub(in crate::api) const fn counted(&self) -> usize {
-        self.counted
+    pub(in crate::api) const fn counted_bytes(&self) -> usize {
+        self.counted_bytes
     }
 
     /// The aborted transactions among the records.
@@ -253,7 +271,8 @@ impl Read {
             || self.is_awaited
     }
 
-    /// Whether the client must do something other than continue fetching.
+    /// Whether the client must do something other than continue fetching: handle an error, truncate
+    /// its log, or go to another replica.
     fn is_urgent(&self) -> bool {
         let data = &self.data;
         data.error_code != 0
@@ -261,33 +280,35 @@ impl Read {
             || data.preferred_read_replica >= 0
     }
 
+    /// The summary of this result that the fetch session remembers.
     pub(in crate::api) fn outcome(&self) -> Outcome {
         Outcome {
             error: self.is_urgent(),
             records_bytes: self.bytes(),
             high_watermark: self.data.high_watermark,
             log_start_offset: self.data.log_start_offset,
-            is_known: self.rest != Rest::Opening,
-            is_quiet: self.rest == Rest::Nothing,
-            sent: self.sent.filter(|_| !self.slices.is_empty()),
+            is_known: self.remainder != Remainder::Opening,
+            is_quiet: self.remainder == Remainder::Nothing,
+            sent: if self.slices.is_empty() { None } else { self.sent },
         }
     }
 
     /// Updates the metrics, once the result is final. As in Kafka, records for followers count for `replication`, and
     /// not as the topic's traffic.
     pub(in crate::api) fn count(&self, replication: Option<&ReplicationMetrics>) {
-        match (&self.traffic, replication) {
-            (Some(traffic), _) if self.data.error_code != 0 => traffic.fetch_failed(),
-            (Some(traffic), None) => traffic.fetched(self.bytes()),
-            (Some(traffic), Some(replication)) => {
-                traffic.fetched(0);
-                replication.sent(self.bytes());
-            }
-            (None, _) => {}
+        let Some(traffic) = &self.traffic else { return };
+        if self.data.error_code != 0 {
+            traffic.fetch_failed();
+        } else if let Some(replication) = replication {
+            traffic.fetched(0);
+            replication.sent(self.bytes());
+        } else {
+            traffic.fetched(self.bytes());
         }
     }
 
-    /// Becomes the result of reading a partition's local log, or its error. It is too large to be passed around.
+    /// Reads a partition's local log, and replaces `self` by the result or the error. It works in
+    /// place, because a `Read` is too large to be moved around cheaply.
     pub(super) async fn fill(
         &mut self,
         replica: &Arc<Replica>,
@@ -306,8 +327,9 @@ impl Read {
     }
 }
 
-/// Decrypts the records of all partitions, up to a limit. The client asks for the rest again.
-pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
+/// Decrypts the encrypted records in `reads`. Once [`DECRYPTED_BYTES_MAX`] is reached, the
+/// remaining partitions lose their records, and the client asks for them again.
+pub(in crate::api) async fn decrypt_all(mut reads: Vec<Read>) -> Vec<Read> {
     let mut room = DECRYPTED_BYTES_MAX;
     for read in &mut reads {
         if !read.slices.iter().any(RecordsSlice::is_encrypted) {
@@ -319,19 +341,26 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
             continue;
         }
         room = room.saturating_sub(bytes);
-        let here = (bytes <= DECRYPTED_HERE_MAX).then(|| cached_only(|| decrypt(slices.clone())));
-        let decrypted = match here.flatten() {
+
+        // A few cached records are cheaper to decrypt here than to hand to another thread.
+        let decrypted_here = if bytes <= DECRYPTED_HERE_MAX {
+            cached_only(|| decrypt(slices.clone()))
+        } else {
+            None
+        };
+        let decrypted = match decrypted_here {
             Some(decrypted) => Ok(decrypted),
             None => vltava_runtime::blocking::spawn_blocking(|| decrypt(slices)).await,
         };
+
         match decrypted.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into())) {
             Ok(slices) => read.slices = slices,
             Err(error) => {
                 // A key that Vault has not given is reported once, and not for each retry of each client.
                 if error.code() == ErrorCode::KafkaStorageError && matches!(error, Error::Api(_)) {
-                    tracing::debug!(%error, "the log cannot be read")
+                    tracing::debug!(%error, "the log cannot be read");
                 } else {
-                    tracing::error!(%error, "the log cannot be read")
+                    tracing::error!(%error, "the log cannot be read");
                 }
                 let traffic = read.traffic.take();
                 *read = Read::failed(read.data.partition_index, error.code());
@@ -342,8 +371,9 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
     reads
 }
 
-/// The answer of a leader that sends the consumer to a replica in its rack.
-pub(super) fn nearby(
+/// Returns a result that sends the consumer to a replica in its rack, or `None` if it is served
+/// here.
+pub(super) fn refer_to_nearby_replica(
     call: &Call,
     replica: &Replica,
     wanted: &Wanted,
@@ -377,7 +407,11 @@ pub(in crate::api) async fn read(
     read
 }
 
-/// Reads one partition. Checks the leader first, then a diverging log, then the offset, like Kafka's `readRecords`.
+/// Reads one partition into `read`, which must be blank.
+///
+/// Like Kafka's `readRecords`, it checks the leader first, then whether the reader's log has
+/// diverged, then the offset. With a `loader`, it does not wait for the disk, and `read.remainder`
+/// tells that a load is under way.
 async fn try_read(
     read: &mut Read,
     replica: &Arc<Replica>,
@@ -389,9 +423,11 @@ async fn try_read(
     let leader_epoch = replica.check_reader(wanted.leader_epoch, limits.from_any_replica)?;
     let from = wanted.fetch_offset;
     let Some(view) = fetch_cold::open(replica, &mut loader).await? else {
-        read.rest = Rest::Opening;
+        read.remainder = Remainder::Opening;
         return Ok(());
     };
+
+    // The offsets go into the response even if there are no records.
     read.data.high_watermark = match limits.follower {
         Some(_) => view.high_watermark_for_follower(from),
         None => view.high_watermark(),
@@ -399,42 +435,50 @@ async fn try_read(
     read.data.last_stable_offset = view.last_stable_offset();
     read.data.log_start_offset = view.log_start_offset();
     read.traffic = Some(replica.traffic().clone());
-    if let Some(diverging) = diverging(wanted, &view)? {
+    if let Some(diverging) = find_divergence(wanted, &view)? {
         read.data.diverging_epoch = diverging;
         return Ok(());
     }
+
     let up_to = view.offset(limits.watch());
     read.data.aborted_transactions = limits.read_committed.then(Vec::new);
     read.leader_epoch = leader_epoch;
     read.end = Some(up_to);
-    // Each response with records is followed by a request that finds none.
+    // A shortcut for a reader at the end of the log: each response with records is followed by such
+    // a request.
     if from == up_to && from == view.log_end_offset() && !limits.streams() {
-        read.rest = Rest::Nothing;
+        read.remainder = Remainder::Nothing;
         read.next_offset = from;
         read.gap_end = from;
         return Ok(());
     }
-    let max_bytes = max_bytes(replica, &view, wanted, limits, room);
+
+    let max_bytes = partition_max_bytes(replica, &view, wanted, limits, room);
     let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
-    let copy_max = if limits.max_bytes - room.left < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
-    let found = match (room.from_memory && copy_max > 0).then(|| view.read_recent(range)).flatten()
-    {
-        None => fetch_cold::read(replica, &view, (range, copy_max), loader).await,
+    // Small slices are copied, but only at the start of a response, which bounds its memory.
+    let response_bytes = limits.max_bytes - room.left;
+    let copy_max = if response_bytes < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
+    let recent = if room.from_memory && copy_max > 0 { view.read_recent(range) } else { None };
+    let found = match recent {
+        None => fetch_cold::read(replica, &view, range, copy_max, loader).await,
         recent => Ok(recent),
     };
     let found = match found {
         Ok(Some(found)) => found,
         Ok(None) => {
-            read.rest = Rest::Loading;
+            read.remainder = Remainder::Loading;
             return Ok(());
         }
-        Err(error) => return unread(read, replica, from, limits, error),
+        Err(error) => return handle_read_error(read, replica, from, limits, error),
     };
     if limits.read_committed {
-        read.data.aborted_transactions = Some(aborted(replica, &found, from).await?);
+        read.data.aborted_transactions = Some(list_aborted(replica, &found, from).await?);
     }
+
+    // A partition whose records were cut off by a limit counts as full: waiting would not bring
+    // more.
     let is_cut = found.next_offset < up_to;
-    read.counted = if is_cut {
+    read.counted_bytes = if is_cut {
         found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0))
     } else {
         found.len()
@@ -442,10 +486,12 @@ async fn try_read(
     read.is_behind = is_cut
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
-    read.rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
+    read.remainder =
+        if found.is_empty() && !is_cut { Remainder::Nothing } else { Remainder::Unknown };
     read.gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
-    read.sent = limits.streams().then(|| sent(&view, found.next_offset));
+    read.sent = limits.streams().then(|| stream_position(&view, found.next_offset));
     read.next_offset = found.next_offset;
+
     if let Some(follower) = limits.follower
         && !found.is_empty()
     {
@@ -456,7 +502,7 @@ async fn try_read(
 }
 
 /// The most bytes that one partition may add to the response.
-fn max_bytes(
+fn partition_max_bytes(
     replica: &Replica,
     view: &PartitionView,
     wanted: &Wanted,
@@ -467,6 +513,7 @@ fn max_bytes(
     if limits.follower.is_none() && replica.is_diskless() {
         max_bytes = max_bytes.min(REFERENCES_BYTES_MAX);
     }
+    // Each slice keeps a file open, so a node that is short of files sends no further partition.
     // `min_one` is set until the response has records, so every reader still advances.
     if !room.min_one && view.is_short_of_files() {
         max_bytes = 0;
@@ -474,12 +521,15 @@ fn max_bytes(
     max_bytes
 }
 
-fn sent(view: &PartitionView, end: Offset) -> Sent {
+/// The position of a stream whose records have been sent up to `end`.
+fn stream_position(view: &PartitionView, end: Offset) -> Sent {
     Sent { end, epoch: view.epoch_for_offset(end - 1).unwrap_or(NONE) }
 }
 
-/// Completes the result for a partition whose local log cannot give the records at `from`.
-fn unread(
+/// Completes the result for a partition whose local log cannot give the records at `from`. If
+/// remote storage may have them, that is noted in `read.source` for `fetch_remote`, and is no
+/// error.
+fn handle_read_error(
     read: &mut Read,
     replica: &Replica,
     from: Offset,
@@ -488,6 +538,8 @@ fn unread(
 ) -> Result<(), ErrorCode> {
     read.leader_epoch = NONE;
     read.source = match error.code() {
+        // A follower does not read remote records. It gets this error, with the offsets that are in
+        // `read` already.
         code @ ErrorCode::OffsetMovedToTieredStorage if limits.follower.is_some() => {
             read.data.error_code = code.code();
             read.data.aborted_transactions = PartitionData::default().aborted_transactions;
@@ -504,7 +556,7 @@ fn unread(
 }
 
 /// The aborted transactions among the records that were found from the offset `from` on.
-async fn aborted(
+async fn list_aborted(
     replica: &Replica,
     found: &FetchData,
     from: Offset,
@@ -517,9 +569,9 @@ async fn aborted(
         // Use the blocking pool: an unverified transaction index is first compared with its batches, which is slow.
         None => {
             let found = found.clone();
-            let asked =
-                Box::pin(replica.device().run(move || found.aborted_transactions(from))).await?;
-            asked.map_err(|error| log_error(replica, &error))?
+            Box::pin(replica.device().run(move || found.aborted_transactions(from)))
+                .await?
+                .map_err(|error| log_error(replica, &error))?
         }
     };
     Ok(aborted.iter().map(aborted_transaction).collect())
@@ -535,7 +587,8 @@ pub(super) fn aborted_transaction(
     }
 }
 
-/// The error code. An offset out of range is the client's mistake, and a stuck disk is known; all else is logged.
+/// Logs a read error, and returns its code. Two errors are not logged: an offset out of range is
+/// the client's mistake, and a stuck disk is known already.
 fn log_error(replica: &Replica, error: &Error) -> ErrorCode {
     let code = error.code();
     if code != ErrorCode::OffsetOutOfRange && !replica.device().is_stuck() {
@@ -544,8 +597,8 @@ fn log_error(replica: &Replica, error: &Error) -> ErrorCode {
     code
 }
 
-/// The point where a follower's log has diverged, if it has (KIP-595).
-pub(super) fn diverging(
+/// Returns the point where the reader's log has diverged from this one, if it has (KIP-595).
+pub(super) fn find_divergence(
     wanted: &Wanted,
     view: &PartitionView,
 ) -> Result<Option<EpochEndOffset>, ErrorCode> {
@@ -555,6 +608,6 @@ pub(super) fn diverging(
     let Some((epoch, end_offset)) = view.end_offset_for_epoch(wanted.last_fetched_epoch) else {
         return Err(ErrorCode::OffsetOutOfRange);
     };
-    let parted = epoch < wanted.last_fetched_epoch || end_offset < wanted.fetch_offset;
-    Ok(parted.then(|| EpochEndOffset { epoch, end_offset, ..Default::default() }))
+    let has_diverged = epoch < wanted.last_fetched_epoch || end_offset < wanted.fetch_offset;
+    Ok(has_diverged.then(|| EpochEndOffset { epoch, end_offset, ..Default::default() }))
 }

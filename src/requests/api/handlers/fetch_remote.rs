@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::fetch_diskless::{self, RESOLVED_BYTES_MAX};
-use super::fetch_read::{Limits, Read, aborted_transaction};
+use super::fetch_read::{Limits, Read, Room, aborted_transaction};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use vltava_log::view::RecordsSlice;
@@ -49,13 +49,19 @@ pub(in crate::api) enum Source {
     Damaged(Box<Error>),
 }
 
-/// The remote reads of one fetch request, allocated on first use, and the bytes that the current read pass has taken
-/// from shared diskless objects.
+/// The remote reads of one fetch request.
 #[derive(Default)]
-pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>, usize);
+pub(in crate::api) struct RemoteReads {
+    /// Allocated on first use, because most fetches read only local records.
+    waiting: Option<Box<Waiting>>,
+    /// The bytes that the current read pass has taken from shared diskless objects.
+    resolved_bytes: usize,
+}
 
+/// The state of a fetch that has partitions in remote storage.
 struct Waiting {
-    reads: BTreeMap<(TopicIdPartition, Offset), Kept>,
+    /// The remote reads, by partition and first offset.
+    reads: BTreeMap<(TopicIdPartition, Offset), TrackedRead>,
     /// Set if the fetch's current read pass waits for a diskless shared object. Signals when a download ends.
     download: Option<watch::Receiver<()>>,
     /// The end of `remote.fetch.max.wait.ms`.
@@ -67,15 +73,17 @@ struct Waiting {
     metrics: Arc<Metrics>,
 }
 
-struct Kept {
+struct TrackedRead {
     read: RemoteRead,
     /// The state of this remote read in the fetch's current read pass; none if the pass has not reached it.
-    part: Option<Part>,
+    status: Option<ReadStatus>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum ReadStatus {
+    /// The read is still running.
     Awaited,
+    /// The read's records or its error are in the response.
     Taken,
     /// The read has finished, but the response has no room for its records.
     Left,
@@ -83,8 +91,11 @@ enum Part {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let taken = self.reads.values().filter(|kept| kept.part == Some(Part::Taken));
-        taken.for_each(|kept| kept.read.release());
+        for tracked in self.reads.values() {
+            if tracked.status == Some(ReadStatus::Taken) {
+                tracked.read.release();
+            }
+        }
         if self.awaited().next().is_some() && Instant::now() >= self.deadline {
             self.metrics.tiering.expired_fetches.fetch_add(1, Ordering::Relaxed);
         }
@@ -94,100 +105,134 @@ impl Drop for Waiting {
 impl RemoteReads {
     /// Begins a read pass of the fetch. Drops the remote reads that the previous pass did not ask for.
     pub(in crate::api) fn begin_round(&mut self) {
-        self.1 = 0;
-        if let Some(waiting) = &mut self.0 {
-            waiting.reads.retain(|_, kept| kept.part.take().is_some());
+        self.resolved_bytes = 0;
+        if let Some(waiting) = &mut self.waiting {
+            waiting.reads.retain(|_, tracked| tracked.status.take().is_some());
             waiting.bytes = 0;
             waiting.download = None;
         }
     }
 
-    /// Completes the read of a partition whose records are not in the local log. `room` is the rest of the response,
-    /// and whether a larger first batch is sent all the same.
+    /// Completes the local `read` of a partition whose records are elsewhere: in the shared objects
+    /// of a diskless topic, or in remote segments. Returns any other read unchanged.
+    ///
+    /// It never waits. If the records have not arrived yet, the result has none, and a later pass
+    /// gets them.
     pub(in crate::api) fn complete(
         &mut self,
-        (call, limits): (&Call, &Limits),
-        (replica, wanted): (&Arc<Replica>, &Wanted),
-        room: (usize, bool),
+        call: &Call,
+        limits: &Limits,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        room: Room,
         mut read: Read,
     ) -> Read {
-        if !read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless() {
-            let left = room.0.min(RESOLVED_BYTES_MAX.saturating_sub(self.1));
-            let mut download = None;
-            read = fetch_diskless::resolve(
-                call,
-                (replica, wanted),
-                (left, room.1),
-                read,
-                &mut download,
-            );
-            self.1 += read.bytes();
-            if download.is_some() {
-                let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
-                // Keep the earliest subscription to download completions: it has missed the fewest.
-                waiting.download = waiting.download.take().or(download);
-            }
+        if read.has_references(replica, limits) {
+            read = self.resolve_references(call, replica, wanted, room, read);
         }
         if matches!(read.source, Source::Local) {
             return read;
         }
-        // New local records in this partition must not wake the waiting fetch.
+
+        // Taking the end keeps new local records in this partition from waking the waiting fetch.
         let Some((view, up_to)) = replica.open_view().zip(read.end.take()) else { return read };
         let context = &call.context;
         let from = wanted.fetch_offset;
         let remote = Remote::new(&context.partitions, replica, &view);
-        let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
+        let waiting = self.waiting.get_or_insert_with(|| Box::new(Waiting::new(call)));
+
+        // A damaged local segment is repaired from remote storage if possible, and the client
+        // retries.
         if let Source::Damaged(error) = &read.source {
-            let is_repaired = remote.is_ok_and(|remote| context.readers.repair(remote, from));
-            return if is_repaired {
-                failed(read, ErrorCode::ReplicaNotAvailable)
-            } else {
-                Read::refused(replica, wanted.partition, replica.report_damage(from, error))
-            };
+            let is_being_repaired = remote.is_ok_and(|remote| context.readers.repair(remote, from));
+            if is_being_repaired {
+                return failed(read, ErrorCode::ReplicaNotAvailable);
+            }
+            return Read::refused(replica, wanted.partition, replica.report_damage(from, error));
         }
+        if from >= up_to {
+            return read;
+        }
+
         let max_bytes =
             usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes).min(BYTES_MAX / 2);
-        let read_committed = limits.read_committed;
-        let order = Order { from, up_to, max_bytes, read_committed };
+        let order = Order { from, up_to, max_bytes, read_committed: limits.read_committed };
         match remote {
-            _ if from >= up_to => read,
-            Ok(remote) => waiting.take(call, (remote, replica.id), order, room, read),
+            Ok(remote) => waiting.take(call, remote, replica.id, order, room, read),
             Err(code) => failed(read, code),
         }
     }
 
-    /// The time until which the fetch waits after a read pass; none if it has no remote partition. `deadline` is the
-    /// end of the request's own wait.
+    /// Replaces the diskless references in `read` by their batches, and remembers if a download
+    /// must be awaited.
+    fn resolve_references(
+        &mut self,
+        call: &Call,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        room: Room,
+        read: Read,
+    ) -> Read {
+        let left = room.left.min(RESOLVED_BYTES_MAX.saturating_sub(self.resolved_bytes));
+        let mut download = None;
+        let read = fetch_diskless::resolve(
+            call,
+            replica,
+            wanted,
+            Room { left, ..room },
+            read,
+            &mut download,
+        );
+        self.resolved_bytes += read.bytes();
+
+        if download.is_some() {
+            let waiting = self.waiting.get_or_insert_with(|| Box::new(Waiting::new(call)));
+            // Keep the earliest subscription to download completions: it has missed the fewest.
+            waiting.download = waiting.download.take().or(download);
+        }
+        read
+    }
+
+    /// Returns the time until which the fetch waits after a read pass, by the table at the top of
+    /// this file, or `None` if it has no remote partition. `deadline` is the end of the request's
+    /// own wait.
     pub(in crate::api) fn wait_end(
         &mut self,
         reads: &[Read],
         limits: &Limits,
         deadline: Instant,
     ) -> Option<Instant> {
-        let waiting = self.0.as_mut()?;
+        let waiting = self.waiting.as_mut()?;
         let now = Instant::now();
         let (local, remote): (Vec<_>, Vec<_>) =
             reads.iter().partition(|read| matches!(read.source, Source::Local));
-        let counted: usize = local.iter().map(|read| read.counted()).sum();
+        let counted_bytes: usize = local.iter().map(|read| read.counted_bytes()).sum();
         let is_awaiting = waiting.awaited().next().is_some() || waiting.download.is_some();
-        let is_enough = counted >= limits.min_bytes && (counted > 0 || !is_awaiting);
-        Some(if is_enough || reads.iter().any(Read::ends_wait) {
-            now
-        } else if remote.iter().any(|read| read.bytes() > 0) {
+        let is_enough = counted_bytes >= limits.min_bytes && (counted_bytes > 0 || !is_awaiting);
+
+        if is_enough || reads.iter().any(Read::ends_wait) {
+            return Some(now);
+        }
+        if remote.iter().any(|read| read.bytes() > 0) {
             let first_at = *waiting.first_at.get_or_insert(now);
-            if is_awaiting { waiting.deadline.min(first_at + OTHERS_WAIT) } else { now }
-        } else if is_awaiting && counted == 0 {
-            waiting.deadline
-        } else if is_awaiting || remote.iter().any(|read| read.error().is_some()) {
-            waiting.deadline.min(deadline)
-        } else {
-            deadline
-        })
+            return Some(if is_awaiting {
+                waiting.deadline.min(first_at + OTHERS_WAIT)
+            } else {
+                now
+            });
+        }
+        if is_awaiting && counted_bytes == 0 {
+            return Some(waiting.deadline);
+        }
+        if is_awaiting || remote.iter().any(|read| read.error().is_some()) {
+            return Some(waiting.deadline.min(deadline));
+        }
+        Some(deadline)
     }
 
     /// Waits until `other` is ready, or one of the fetch's awaited remote reads ends.
     pub(in crate::api) async fn ended_or(&self, mut other: impl Future<Output = ()> + Unpin) {
-        let Some(waiting) = &self.0 else { return other.await };
+        let Some(waiting) = &self.waiting else { return other.await };
         let mut ends: Vec<_> = waiting.awaited().map(|read| Box::pin(read.ended())).collect();
         let mut downloaded = Box::pin(changed(waiting.download.clone()));
         poll_fn(|cx| {
@@ -223,57 +268,68 @@ impl Waiting {
     }
 
     fn awaited(&self) -> impl Iterator<Item = &RemoteRead> {
-        self.reads.values().filter(|kept| kept.part == Some(Part::Awaited)).map(|kept| &kept.read)
+        self.reads
+            .values()
+            .filter(|tracked| tracked.status == Some(ReadStatus::Awaited))
+            .map(|tracked| &tracked.read)
     }
 
-    /// Takes the result of the partition's remote read, starting the read if the response has room for more.
+    /// Adds the result of the partition's remote read to `read`, if it has ended. The read may be
+    /// one of this request or of an earlier one. If there is none, starts it, provided that the
+    /// response has room for more.
     fn take(
         &mut self,
         call: &Call,
-        (remote, id): (Remote, TopicIdPartition),
+        remote: Remote,
+        id: TopicIdPartition,
         order: Order,
-        (left, min_one): (usize, bool),
+        room: Room,
         mut read: Read,
     ) -> Read {
         let readers = &call.context.readers;
         let key = (id, order.from);
-        let left = left.min(BYTES_MAX.saturating_sub(self.bytes));
-        let known = self.reads.remove(&key).map(|kept| kept.read);
-        let started = match known.or_else(|| readers.started(&remote, &order)) {
+        let left = room.left.min(BYTES_MAX.saturating_sub(self.bytes));
+
+        let tracked = self.reads.remove(&key).map(|tracked| tracked.read);
+        let started = match tracked.or_else(|| readers.started(&remote, &order)) {
             Some(started) => started,
-            None if left == 0 && (self.bytes > 0 || !min_one) => return read,
+            None if left == 0 && (self.bytes > 0 || !room.min_one) => return read,
             None => match readers.start(remote, order) {
                 Ok(started) => started,
+                // No read may start now. A later pass tries again.
                 Err(pause_ms) => {
                     let pause = Duration::from_millis(pause_ms.clamp(1, 1_000).unsigned_abs());
-                    read.withheld = Some(Instant::now() + pause);
+                    read.withheld_until = Some(Instant::now() + pause);
                     return read;
                 }
             },
         };
-        let part = match started.result() {
+
+        let status = match started.result() {
             None => {
+                // Reserve the most that the read may bring.
                 self.bytes += order.max_bytes;
-                Part::Awaited
+                ReadStatus::Awaited
             }
             Some(Ok(records)) => {
-                let is_taken = fill(&mut read, &records, &order, (left, min_one));
+                let is_taken = fill(&mut read, &records, &order, Room { left, ..room });
                 self.bytes += read.bytes();
-                if is_taken { Part::Taken } else { Part::Left }
+                if is_taken { ReadStatus::Taken } else { ReadStatus::Left }
             }
             Some(Err(code)) => {
                 read = failed(read, code);
-                Part::Taken
+                ReadStatus::Taken
             }
         };
-        self.reads.insert(key, Kept { read: started, part: Some(part) });
+        self.reads.insert(key, TrackedRead { read: started, status: Some(status) });
         read
     }
 }
 
-/// Adds the batches that fit to a partition's result. False if there are batches, but none fits.
-fn fill(read: &mut Read, records: &Records, order: &Order, (left, min_one): (usize, bool)) -> bool {
-    let batches = records.first_batches(left.min(order.max_bytes), min_one);
+/// Adds the batches that fit to a partition's result. Returns `false` if there are batches, but
+/// none fits.
+fn fill(read: &mut Read, records: &Records, order: &Order, room: Room) -> bool {
+    let batches = records.first_batches(room.left.min(order.max_bytes), room.min_one);
     if batches.is_empty() {
         return records.bytes.is_empty();
     }

@@ -14,9 +14,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::fetch_access::{find, refused};
+use super::fetch_access::{check_permissions, find_replica};
 use super::fetch_cold::Loader;
-use super::fetch_read::{Limits, Read, Rest, Room, decrypted, nearby};
+use super::fetch_read::{Limits, Read, Remainder, Room, decrypt_all, refer_to_nearby_replica};
 use super::fetch_remote::{RemoteReads, Source};
 use crate::api::context::Call;
 use crate::api::deadline;
@@ -30,13 +30,16 @@ use vltava_runtime::turns::pause_among;
 /// How long a response without records waits for records that are being loaded from disk, whatever `max_wait_ms` says.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The state of one fetch across its rounds.
 struct Rounds<'a> {
     call: &'a Call,
     limits: &'a Limits,
+    /// Receives the change notifications of the partitions.
     news: Arc<News>,
     /// Whether the response may leave out partitions that need the disk.
     is_incremental: bool,
     remote: RemoteReads,
+    /// Whether the first round has not ended yet.
     is_first: bool,
     /// The results so far, in the plan's order.
     reads: Vec<Read>,
@@ -68,134 +71,173 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
     };
     let begun = Instant::now();
     let mut has_waited = false;
-    let is_pressed = || limits.streams() && call.session.stream.is_pressed();
+    // The oldest request of a follower's stream must make way when too many are waiting, or the
+    // stream has broken.
+    let must_answer = || limits.streams() && call.session.stream.must_answer_oldest();
     let mut now = call.context.clock.monotonic();
+
     loop {
-        rounds.read(plan, now).await;
-        let Some(end) = rounds.wait_end(plan, begun).filter(|_| !is_pressed()) else {
-            return decrypted(rounds.reads).await;
+        rounds.read_round(plan, now).await;
+        let wait_end = match rounds.wait_end(plan, begun) {
+            Some(wait_end) if !must_answer() => wait_end,
+            _ => break,
         };
+
         // Yield between read passes, or a partition that changes constantly would monopolize the thread.
-        if std::mem::replace(&mut has_waited, true) {
+        if has_waited {
             tokio::task::yield_now().await;
         }
-        let news = pin!(poll_fn(|cx| match is_pressed() {
-            true => Poll::Ready(()),
-            false => rounds.news.poll_urgent(cx),
+        has_waited = true;
+
+        // Sleep until a partition changes, a remote read ends, or the time is over.
+        let news = pin!(poll_fn(|cx| if must_answer() {
+            Poll::Ready(())
+        } else {
+            rounds.news.poll_urgent(cx)
         }));
-        deadline::until(end, rounds.remote.ended_or(news)).await;
+        deadline::until(wait_end, rounds.remote.ended_or(news)).await;
+
         now = call.context.clock.monotonic();
         call.context.fetch_sessions.extend(plan, now);
     }
+    decrypt_all(rounds.reads).await
 }
 
 impl Rounds<'_> {
-    /// When the fetch reads its partitions again if nothing wakes it earlier; none if the response is due now.
+    /// Returns when the fetch reads its partitions again if nothing wakes it earlier, or `None` if
+    /// the response is due now. `begun` is the start of the fetch.
     fn wait_end(&mut self, plan: &Plan, begun: Instant) -> Option<Instant> {
         let reads = &self.reads;
         let limits = self.limits;
-        let is_loading =
-            reads.iter().any(|read| matches!(read.rest, Rest::Opening | Rest::Loading));
+
+        // An empty response would only make the client ask again, so wait for the records that are
+        // being loaded.
+        let is_loading = reads
+            .iter()
+            .any(|read| matches!(read.remainder, Remainder::Opening | Remainder::Loading));
         let awaits_disk = is_loading && reads.iter().all(|read| read.slices.is_empty());
         let wait = if awaits_disk { limits.max_wait.max(LOAD_WAIT_MAX) } else { limits.max_wait };
-        let counted: usize = reads.iter().map(Read::counted).sum();
-        let is_enough = counted >= limits.min_bytes && !awaits_disk;
+
+        let counted_bytes: usize = reads.iter().map(Read::counted_bytes).sum();
+        let is_enough = counted_bytes >= limits.min_bytes && !awaits_disk;
         let end = match self.remote.wait_end(reads, limits, begun + wait) {
             Some(end) => end,
             None if is_enough || plan.is_empty || reads.iter().any(Read::ends_wait) => return None,
             None => begun + wait,
         };
-        let withheld = reads.iter().filter_map(|read| read.withheld);
-        (Instant::now() < end).then(|| withheld.fold(end, Instant::min))
+        if Instant::now() >= end {
+            return None;
+        }
+
+        // No notification comes when a quota stops withholding records, so wake up for that.
+        Some(reads.iter().filter_map(|read| read.withheld_until).fold(end, Instant::min))
     }
 
-    /// Reads the partitions of the fetch plan once.
-    async fn read(&mut self, plan: &mut Plan, now: Millis) {
-        let new = &plan.wanted[self.steps.len()..];
-        if !new.is_empty() {
-            let refused = refused(self.call, new, self.limits.follower.is_some()).await;
-            let refusals = (0..new.len()).map(|at| refused.get(at).copied().flatten());
-            self.steps.extend(refusals.map(|refusal| Steps { refusal, ..Steps::default() }));
+    /// Reads the partitions of `plan` once, in order, and leaves the results in `self.reads`.
+    async fn read_round(&mut self, plan: &mut Plan, now: Millis) {
+        // Check the permissions of the partitions that have joined the plan since the last round.
+        let unchecked = &plan.wanted[self.steps.len()..];
+        if !unchecked.is_empty() {
+            let refusals =
+                check_permissions(self.call, unchecked, self.limits.follower.is_some()).await;
+            // Without an authorizer, the list of refusals is empty.
+            self.steps.extend((0..unchecked.len()).map(|index| Steps {
+                refusal: refusals.get(index).copied().flatten(),
+                has_reported: false,
+            }));
         }
+
         self.remote.begin_round();
         let mut room = Room { left: self.limits.max_bytes, min_one: true, from_memory: false };
-        let mut looks = 0;
+        let mut read_count = 0;
         self.reads.resize_with(plan.wanted.len(), || Read::blank(0));
-        for (at, (wanted, (slot, interest))) in
+
+        for (index, (wanted, (slot, interest))) in
             plan.wanted.iter().zip(&mut plan.interests).enumerate()
         {
-            let is_quiet = match self.reads[at].rest {
-                Rest::Nothing => true,
-                Rest::Opening | Rest::Loading => interest.is_loading(),
-                Rest::Unknown => false,
+            // Skip a partition that cannot have anything new.
+            let is_quiet = match self.reads[index].remainder {
+                Remainder::Nothing => true,
+                Remainder::Opening | Remainder::Loading => interest.is_loading(),
+                Remainder::Unknown => false,
             };
             if is_quiet && !interest.has_changed(plan.level) {
                 continue;
             }
+
             pause_among(plan.wanted.len()).await;
-            let found = match self.steps[at].refusal {
+            let replica = match self.steps[index].refusal {
                 Some(code) => Err(code),
-                None => find(self.call, wanted, self.limits.follower.is_some()),
+                None => find_replica(self.call, wanted, self.limits.follower.is_some()),
             };
-            match found {
+            match replica {
                 Ok(replica) => {
-                    self.look(&replica, wanted, at, (*slot, interest), room).await;
-                    self.reads[at].topic = replica.id.topic_id;
-                    self.report(&replica, wanted, at, now);
+                    self.read_partition(&replica, wanted, index, *slot, interest, room).await;
+                    self.reads[index].topic = replica.id.topic_id;
+                    self.report_follower(&replica, wanted, index, now);
                 }
-                Err(code) => self.reads[at] = Read::failed(wanted.partition, code),
+                Err(code) => self.reads[index] = Read::failed(wanted.partition, code),
             }
-            let read = &self.reads[at];
+
+            let read = &self.reads[index];
             room.min_one &= read.slices.is_empty();
             room.left = room.left.saturating_sub(read.bytes());
-            looks += 1;
+            read_count += 1;
         }
-        self.call.context.metrics.fetched_partitions.fetch_add(looks, Ordering::Relaxed);
+
+        self.call.context.metrics.fetched_partitions.fetch_add(read_count, Ordering::Relaxed);
         self.is_first = false;
     }
 
-    /// Reads one partition. Subscribes to its change notifications first, so that none is missed.
-    async fn look(
+    /// Reads one partition into `self.reads[index]`, taking at most `room`. `slot` and `interest`
+    /// are the partition's entry in [`Plan::interests`].
+    async fn read_partition(
         &mut self,
         replica: &Arc<Replica>,
         wanted: &Wanted,
-        at: usize,
-        (slot, interest): (Slot, &mut Interest),
+        index: usize,
+        slot: Slot,
+        interest: &mut Interest,
         room: Room,
     ) {
-        let read = &mut self.reads[at];
+        let read = &mut self.reads[index];
         let call = self.call;
         let limits = self.limits;
         if limits.follower.is_some_and(|follower| follower.would_store_in_clear(call, replica)) {
             *read = Read::failed(wanted.partition, ErrorCode::PolicyViolation);
             return;
         }
+
+        // Subscribe before reading, so that no change is missed. A subscription that is left from
+        // an earlier read is kept only if it is still for this replica and for the same kind of
+        // offset.
         let waiters = replica.waiters();
         let watch = limits.watch();
-        interest.subscription.take_if(|known| !known.is_for(waiters, watch));
+        interest.subscription.take_if(|subscription| !subscription.is_for(waiters, watch));
         let room = Room { from_memory: interest.subscription.is_some(), ..room };
-        let subscribe = || Subscription::new(waiters, watch, &self.news, slot);
-        let subscription = interest.subscription.get_or_insert_with(subscribe);
+        let subscription = interest
+            .subscription
+            .get_or_insert_with(|| Subscription::new(waiters, watch, &self.news, slot));
         subscription.begin_read();
-        if let Some(referral) = nearby(call, replica, wanted, limits) {
+
+        if let Some(referral) = refer_to_nearby_replica(call, replica, wanted, limits) {
             *read = referral;
             return;
         }
+
+        // Only an incremental response may leave a partition out while it is loaded in the
+        // background.
         let loader = Loader { load: &mut interest.load, news: &self.news, slot };
         let loader = self.is_incremental.then_some(loader);
-        // A follower beyond the quota gets no records, and waits.
-        let wait_ms = limits.follower.map_or(0, |follower| follower.wait_ms(call, replica));
-        read.fill(
-            replica,
-            wanted,
-            limits,
-            if wait_ms == 0 { room } else { Room::default() },
-            loader,
-        )
-        .await;
-        if wait_ms != 0 {
-            read.counted = 0;
-            read.withheld = Some(Instant::now() + Duration::from_millis(wait_ms.unsigned_abs()));
+        // A follower beyond the replication quota gets no records, and waits.
+        let throttle_ms = limits.follower.map_or(0, |follower| follower.wait_ms(call, replica));
+        let allowed = if throttle_ms == 0 { room } else { Room::default() };
+        read.fill(replica, wanted, limits, allowed, loader).await;
+
+        if throttle_ms != 0 {
+            read.counted_bytes = 0;
+            read.withheld_until =
+                Some(Instant::now() + Duration::from_millis(throttle_ms.unsigned_abs()));
         }
         if let Some(follower) = limits.follower {
             follower.charge(call, replica, read.bytes());
@@ -203,39 +245,46 @@ impl Rounds<'_> {
         if let Some(end) = read.end {
             subscription.end_read(end);
         }
-        if !matches!(read.source, Source::Local)
-            || (!read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless())
-        {
+
+        if !matches!(read.source, Source::Local) || read.has_references(replica, limits) {
             let local = std::mem::replace(read, Read::blank(wanted.partition));
-            *read = self.remote.complete(
-                (call, limits),
-                (replica, wanted),
-                (room.left, room.min_one),
-                local,
-            );
+            *read = self.remote.complete(call, limits, replica, wanted, room, local);
         }
     }
 
-    /// Tells the leader how far a follower is, and finds out whether the leader needs more from it.
-    fn report(&mut self, replica: &Arc<Replica>, wanted: &Wanted, at: usize, now: Millis) {
+    /// If the reader is a follower, tells the leader how far it is, and notes in
+    /// `self.reads[index]` whether the leader needs to hear from it again.
+    fn report_follower(
+        &mut self,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        index: usize,
+        now: Millis,
+    ) {
         let Some(follower) = self.limits.follower else { return };
-        let read = &mut self.reads[at];
+        let read = &mut self.reads[index];
         // Only a request that has just arrived brings a follower in sync: its log may have failed during the wait.
         let may_report = self.is_first || follower.is_in_sync(replica);
         let mut log_end = wanted.fetch_offset;
-        if let Some(leader) = read.leader_end() {
+
+        if let Some((leader_epoch, leader_end)) = read.leader_end() {
             if follower.streams() {
-                log_end = self.call.session.stream.read(replica.id, wanted).unwrap_or(log_end);
-            } else if may_report
-                && !std::mem::replace(&mut self.steps[at].has_reported, true)
-                && let Err(code) = follower.report(self.call, replica, wanted, leader, now)
-            {
-                *read = Read::failed(wanted.partition, code);
+                // A stream reports positions when its requests arrive, so here it only notes the
+                // partition.
+                log_end = self.call.session.stream.note_read(replica.id, wanted).unwrap_or(log_end);
+            } else if may_report && !self.steps[index].has_reported {
+                self.steps[index].has_reported = true;
+                if let Err(code) =
+                    follower.report(self.call, replica, wanted, leader_epoch, leader_end, now)
+                {
+                    *read = Read::failed(wanted.partition, code);
+                }
             }
         }
+
         read.is_awaited = follower.is_awaited(replica);
-        if read.rest == Rest::Nothing && !follower.is_settled(replica, log_end, now) {
-            read.rest = Rest::Unknown;
+        if read.remainder == Remainder::Nothing && !follower.is_settled(replica, log_end, now) {
+            read.remainder = Remainder::Unknown;
         }
     }
 }

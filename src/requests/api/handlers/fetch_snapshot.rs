@@ -18,21 +18,23 @@ use vltava_raft::handle::{SnapshotPart, SnapshotQuery};
 use vltava_raft::machine::shape::OffsetAndEpoch;
 use vltava_raft::voters::ReplicaKey;
 
+/// Checks the sender and the request, and returns the requested part of the snapshot with the
+/// current leader.
 pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSnapshotResponse {
-    let whole =
-        |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
     if let Err(code) = check_sender(&call, &permissions::FETCH_SNAPSHOT).await {
-        return whole(code);
+        return refused(code);
     }
     if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
-        return whole(code);
+        return refused(code);
     }
-    let [topic] = &request.topics[..] else { return whole(ErrorCode::InvalidRequest) };
-    let [partition] = &topic.partitions[..] else { return whole(ErrorCode::InvalidRequest) };
+
+    let [topic] = &request.topics[..] else { return refused(ErrorCode::InvalidRequest) };
+    let [partition] = &topic.partitions[..] else { return refused(ErrorCode::InvalidRequest) };
     if topic.name != METADATA_TOPIC || partition.partition != 0 {
-        let refused = part_of(partition, Err(ErrorCode::UnknownTopicOrPartition));
-        return answer(&call, &topic.name, refused);
+        let unknown = partition_response(partition, Err(ErrorCode::UnknownTopicOrPartition));
+        return answer(&call, &topic.name, unknown);
     }
+
     let part = match u64::try_from(partition.position) {
         Err(_) => Err(ErrorCode::PositionOutOfRange),
         Ok(position) => {
@@ -50,13 +52,19 @@ pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSn
             call.context.quorum.fetch_snapshot(query).await
         }
     };
+
     let (leader_id, leader_epoch) = leader(&call);
     let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
-    let part = PartitionSnapshotResponse { current_leader, ..part_of(partition, part) };
+    let part = PartitionSnapshotResponse { current_leader, ..partition_response(partition, part) };
     answer(&call, METADATA_TOPIC, part)
 }
 
-fn part_of(
+/// The response to a request that fails as a whole.
+fn refused(code: ErrorCode) -> FetchSnapshotResponse {
+    FetchSnapshotResponse { error_code: code.code(), ..Default::default() }
+}
+
+fn partition_response(
     asked: &PartitionSnapshot,
     part: Result<SnapshotPart, ErrorCode>,
 ) -> PartitionSnapshotResponse {
@@ -78,7 +86,7 @@ fn part_of(
 
 fn answer(call: &Call, topic: &str, part: PartitionSnapshotResponse) -> FetchSnapshotResponse {
     let node = |(node_id, host, port)| NodeEndpoint { node_id, host, port, ..Default::default() };
-    let endpoint = leader_endpoint(call).filter(|_| call.version >= 1);
+    let endpoint = if call.version >= 1 { leader_endpoint(call) } else { None };
     FetchSnapshotResponse {
         topics: vec![TopicSnapshotResponse {
             name: topic.to_owned(),

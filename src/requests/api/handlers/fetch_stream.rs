@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::fetch_follower::Follower;
-use super::fetch_read::diverging;
+use super::fetch_read::find_divergence;
 use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use vltava_protocol::error::ErrorCode;
@@ -34,11 +34,12 @@ pub struct Stream {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The requests without a response.
+    /// The number of requests without a response.
     waiting: usize,
     /// The follower's positions in the partitions that the stream was allowed to read.
     confirmed: BTreeMap<TopicIdPartition, Wanted>,
-    /// The partitions that the next request reports to.
+    /// The partitions whose leaders get a report of the follower's position when the next request
+    /// arrives.
     due: BTreeSet<TopicIdPartition>,
 }
 
@@ -48,13 +49,17 @@ impl Stream {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// Has all requests of the stream answered at once.
+    /// Breaks the stream, so that all its requests are answered at once.
     pub(crate) fn break_off(&self) {
         *self.state.lock() = None;
     }
 
-    /// Handles the arrival of any fetch. True if it continues a stream: then its positions are taken as confirmations.
-    pub(super) fn arrived(
+    /// Handles the arrival of any fetch: it begins a stream, continues one, or ends it.
+    ///
+    /// Returns `true` if the fetch continues a stream. The positions in `named` then only confirm
+    /// what the follower has written. They are taken out and reported to the partitions, and the
+    /// stream breaks if that fails.
+    pub(super) fn note_arrival(
         &self,
         call: &Call,
         follower: Option<Follower>,
@@ -63,27 +68,38 @@ impl Stream {
         let follower = follower.filter(Follower::streams);
         let was_on = self.is_on.swap(follower.is_some(), Ordering::Relaxed);
         let mut state = self.state.lock();
-        let Some(follower) = follower.filter(|_| was_on) else {
-            *state = follower.map(|_| Box::new(State { waiting: 1, ..State::default() }));
+
+        let Some(follower) = follower else {
+            *state = None;
             return false;
         };
+        if !was_on {
+            *state = Some(Box::new(State { waiting: 1, ..State::default() }));
+            return false;
+        }
+
         let named = std::mem::take(named);
-        state.take_if(|state| state.confirm(call, &follower, named).is_err());
+        if let Some(intact) = state.as_mut()
+            && intact.confirm(call, &follower, named).is_err()
+        {
+            *state = None;
+        }
         true
     }
 
-    /// Whether the stream's requests may read.
-    pub(super) fn works(&self) -> bool {
+    /// Whether there is a stream that has not broken. Only then may its requests read.
+    pub(super) fn is_intact(&self) -> bool {
         self.state.lock().is_some()
     }
 
-    /// Whether the oldest request must stop waiting for records.
-    pub(super) fn is_pressed(&self) -> bool {
+    /// Whether the oldest request must stop waiting for records: the stream has broken, or too many
+    /// requests wait.
+    pub(super) fn must_answer_oldest(&self) -> bool {
         self.state.lock().as_ref().is_none_or(|state| state.waiting > DEPTH)
     }
 
     /// Notes that a partition was read at `wanted`, and returns the offset that the follower has confirmed.
-    pub(super) fn read(&self, id: TopicIdPartition, wanted: &Wanted) -> Option<Offset> {
+    pub(super) fn note_read(&self, id: TopicIdPartition, wanted: &Wanted) -> Option<Offset> {
         let mut state = self.state.lock();
         let state = state.as_mut()?;
         if faults::is_planted("sent-counts-as-written") {
@@ -94,16 +110,21 @@ impl Stream {
         Some(state.confirmed.entry(id).or_insert_with(|| wanted.clone()).fetch_offset)
     }
 
-    /// Notes that the oldest request is answered.
-    pub(super) fn answered(&self, has_error: bool) {
-        self.state.lock().take_if(|state| {
-            state.waiting -= 1;
-            has_error
-        });
+    /// Notes that the oldest request is answered. A response with an error breaks the stream.
+    pub(super) fn note_response(&self, has_error: bool) {
+        let mut state = self.state.lock();
+        if let Some(intact) = state.as_mut() {
+            intact.waiting -= 1;
+        }
+        if has_error {
+            *state = None;
+        }
     }
 }
 
 impl State {
+    /// Takes the positions of a request that has arrived, and reports the follower's position to
+    /// each partition that is due. An error means that the stream cannot go on.
     fn confirm(
         &mut self,
         call: &Call,
@@ -115,28 +136,26 @@ impl State {
         if !call.context.fetch_sessions.has(follower.session_id()) {
             return Err(ENDED);
         }
+
         for wanted in named {
             let TopicRef::Id(topic_id) = wanted.topic else { return Err(ENDED) };
             let id = TopicIdPartition { topic_id, partition: wanted.partition };
+            // A request may confirm only partitions that the stream has read, and so was allowed to
+            // read.
             *self.confirmed.get_mut(&id).ok_or(ENDED)? = wanted;
             self.due.insert(id);
         }
+
         while let Some(id) = self.due.pop_first() {
             let replica = call.context.partitions.get(&id).ok_or(ENDED)?;
             let (wanted, view) = self.confirmed.get(&id).zip(replica.open_view()).ok_or(ENDED)?;
             let epoch = replica.check_reader(wanted.leader_epoch, false)?;
             let end = view.log_end_offset();
             let is_within = (view.log_start_offset()..=end).contains(&wanted.fetch_offset);
-            if !is_within || diverging(wanted, &view)?.is_some() {
+            if !is_within || find_divergence(wanted, &view)?.is_some() {
                 return Err(ENDED);
             }
-            follower.report(
-                call,
-                &replica,
-                wanted,
-                (epoch, end),
-                call.context.clock.monotonic(),
-            )?;
+            follower.report(call, &replica, wanted, epoch, end, call.context.clock.monotonic())?;
         }
         Ok(())
     }

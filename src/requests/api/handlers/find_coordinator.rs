@@ -32,19 +32,21 @@ pub(crate) async fn handle(call: Call, request: FindCoordinatorRequest) -> FindC
     if call.version < 4 {
         return for_one(find(&call, request.key_type, request.key, &mut topic).await);
     }
+
     let mut response = FindCoordinatorResponse::default();
     let mut keys = request.coordinator_keys;
     dedup::keep_first(&mut keys, String::clone);
     for key in keys {
         // Yields to other tasks: there may be many keys, and usually no look-up has to wait.
         pause_if_due().await;
-        let mut found = find(&call, request.key_type, key, &mut topic).await;
+        let mut coordinator = find(&call, request.key_type, key, &mut topic).await;
         // As in Kafka, there is a message only if the whole request was refused.
-        let whole = found.error_code == permissions::FIND_SHARE.error.code();
-        if is_known(request.key_type) && !whole {
-            found.error_message = Some(String::new());
+        let is_whole_request_denied =
+            coordinator.error_code == permissions::FIND_SHARE.error.code();
+        if is_known(request.key_type) && !is_whole_request_denied {
+            coordinator.error_message = Some(String::new());
         }
-        response.coordinators.push(found);
+        response.coordinators.push(coordinator);
     }
     response
 }
@@ -54,13 +56,13 @@ const fn is_known(key_type: i8) -> bool {
 }
 
 /// The response for one key, in the format before version 4.
-pub(in crate::api) fn for_one(found: Coordinator) -> FindCoordinatorResponse {
+pub(in crate::api) fn for_one(coordinator: Coordinator) -> FindCoordinatorResponse {
     FindCoordinatorResponse {
-        error_code: found.error_code,
-        error_message: found.error_message,
-        node_id: found.node_id,
-        host: found.host,
-        port: found.port,
+        error_code: coordinator.error_code,
+        error_message: coordinator.error_message,
+        node_id: coordinator.node_id,
+        host: coordinator.host,
+        port: coordinator.port,
         ..FindCoordinatorResponse::default()
     }
 }
@@ -69,41 +71,54 @@ pub(in crate::api) fn for_one(found: Coordinator) -> FindCoordinatorResponse {
 /// request are of one type, so the topic is created at most once.
 type Topic = Option<Option<Arc<TopicImage>>>;
 
-async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coordinator {
-    let name = match key_type {
+/// Checks the caller's permission for `key`, and returns the internal topic that decides its
+/// coordinator.
+async fn check_key(call: &Call, key_type: i8, key: &str) -> Result<&'static str, ErrorCode> {
+    match key_type {
         GROUP => {
-            if let Err(code) = call.check(&permissions::FIND_GROUP, &key).await {
-                return nobody(key, code);
-            }
-            OFFSETS_TOPIC
+            call.check(&permissions::FIND_GROUP, key).await?;
+            Ok(OFFSETS_TOPIC)
         }
         TRANSACTION => {
-            if let Err(code) = call.check(&permissions::FIND_TRANSACTION, &key).await {
-                return nobody(key, code);
-            }
-            TRANSACTION_TOPIC
+            call.check(&permissions::FIND_TRANSACTION, key).await?;
+            Ok(TRANSACTION_TOPIC)
         }
-        SHARE if call.version >= 6 && !call.may_cluster(&permissions::FIND_SHARE).await => {
-            return nobody(key, permissions::FIND_SHARE.error);
+        SHARE if call.version >= 6 => {
+            call.check_cluster(&permissions::FIND_SHARE).await?;
+            key.parse::<SharePartition>().map_err(|_| ErrorCode::InvalidRequest)?;
+            Ok(SHARE_TOPIC)
         }
-        SHARE if call.version >= 6 && key.parse::<SharePartition>().is_ok() => SHARE_TOPIC,
-        _ => return nobody(key, ErrorCode::InvalidRequest),
+        _ => Err(ErrorCode::InvalidRequest),
+    }
+}
+
+/// Finds the coordinator of one key. `topic` keeps the internal topic for the request's other keys.
+async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coordinator {
+    let name = match check_key(call, key_type, &key).await {
+        Ok(name) => name,
+        Err(code) => return refused(key, code),
     };
     if topic.is_none() {
         *topic = Some(ensure_topic(call, name).await);
     }
-    let Some(topic) = topic.as_ref().and_then(Option::as_ref) else {
-        return nobody(key, ErrorCode::CoordinatorNotAvailable);
+    let Some(Some(topic)) = topic else {
+        return refused(key, ErrorCode::CoordinatorNotAvailable);
     };
+
     let image = call.context.image();
     let partition = partition_for(&key, topic.partitions.len());
-    let leader = topic.partition(partition).and_then(PartitionRegistration::leader);
-    let leader =
-        leader.and_then(|leader| image.cluster.alive_brokers().find(|broker| broker.id == leader));
-    let found = leader.and_then(|leader| Some((leader, leader.endpoint(&call.session.listener)?)));
-    let Some((leader, endpoint)) = found.filter(|_| !moved::is_stuck(call, &key)) else {
-        return nobody(key, ErrorCode::CoordinatorNotAvailable);
+    let reachable_leader = topic
+        .partition(partition)
+        .and_then(PartitionRegistration::leader)
+        .and_then(|leader| image.cluster.alive_brokers().find(|broker| broker.id == leader))
+        .and_then(|leader| Some((leader, leader.endpoint(&call.session.listener)?)));
+    let Some((leader, endpoint)) = reachable_leader else {
+        return refused(key, ErrorCode::CoordinatorNotAvailable);
     };
+    if moved::is_stuck(call, &key) {
+        return refused(key, ErrorCode::CoordinatorNotAvailable);
+    }
+
     Coordinator {
         key,
         node_id: leader.id,
@@ -122,7 +137,7 @@ pub(in crate::api) async fn ensure_topic(call: &Call, name: &str) -> Option<Arc<
     call.context.image().topics.by_name(name).cloned()
 }
 
-fn nobody(key: String, code: ErrorCode) -> Coordinator {
+fn refused(key: String, code: ErrorCode) -> Coordinator {
     Coordinator {
         key,
         node_id: NONE,

@@ -45,7 +45,7 @@ pub(super) async fn ask_if_allowed<E>(
 where
     E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
 {
-    call.check_whole(permission).await?;
+    call.check_cluster_with_message(permission).await?;
     Ok(forward::ask(call, request.clone(), timeout_ms).await?)
 }
 
@@ -133,9 +133,12 @@ pub(crate) async fn update_features(
     call: Call,
     request: UpdateFeaturesRequest,
 ) -> Result<UpdateFeaturesResponse, ApiError> {
-    call.check_whole(&permissions::UPDATE_FEATURES).await?;
-    let mut updates = request.feature_updates.iter();
-    if updates.any(|it| it.feature == KRAFT_VERSION && it.max_version_level == 1) {
+    call.check_cluster_with_message(&permissions::UPDATE_FEATURES).await?;
+    let enables_dynamic_voters = request
+        .feature_updates
+        .iter()
+        .any(|update| update.feature == KRAFT_VERSION && update.max_version_level == 1);
+    if enables_dynamic_voters {
         until_voters_are_known(&call, request.timeout_ms).await;
     }
     let timeout_ms = Some(request.timeout_ms);
@@ -147,15 +150,15 @@ pub(crate) async fn update_features(
 async fn until_voters_are_known(call: &Call, timeout_ms: i32) {
     let context = &call.context;
     let quorum = &call.context.quorum;
-    let lacks_one = || {
+    let lacks_a_report = || {
         let leads = quorum.leader_and_epoch().leader_id == Some(context.node_id);
         leads && quorum.kraft_version() == 0 && quorum.check_upgrade(1).is_err()
     };
-    if lacks_one() {
+    if lacks_a_report() {
         tracing::info!("waiting for all voters to report, before kraft.version is raised");
         let report_ms = context.config.load().controller_quorum_fetch_timeout_ms();
         let wait_ms = report_ms.saturating_mul(2).min(timeout_ms / 2);
         let mut pause = Pause::until(Duration::from_millis(wait_ms.try_into().unwrap_or(0)));
-        while lacks_one() && pause.again().await {}
+        while lacks_a_report() && pause.again().await {}
     }
 }

@@ -28,6 +28,7 @@ pub(crate) async fn handle(
     let image = call.context.image();
     let now = call.context.clock.monotonic();
     let subscription = telemetry.subscribe(&image.configs, &client(&call, instance), now)?;
+
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,
         subscription_id: subscription.id,

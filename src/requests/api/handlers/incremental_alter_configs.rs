@@ -22,18 +22,20 @@ use vltava_protocol::events::Kind;
 use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::mirrors::is_of_mirrors;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
 use vltava_runtime::logging;
 
 /// The permissions for settings of the cluster, of a topic, and of a group.
-const ROWS: [&permissions::Permission; 3] = [
+const PERMISSIONS: [&permissions::Permission; 3] = [
     &permissions::INCREMENT_CONFIGS,
     &permissions::INCREMENT_TOPIC_CONFIGS,
     &permissions::INCREMENT_GROUP_CONFIGS,
 ];
 
+/// Validates each resource on this node, changes log levels here, and forwards the other resources
+/// to the controller. Mirrors and tables use this API too, with resource types of their own.
 pub(crate) async fn handle(
     call: Call,
     request: IncrementalAlterConfigsRequest,
@@ -49,48 +51,66 @@ pub(crate) async fn handle(
             IncrementalAlterConfigsResponse { responses, ..Default::default() }
         });
     }
+
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
-    let loggers = if validates_broker_settings {
+    let logger_permission = if validates_broker_settings {
         &permissions::INCREMENT_CONFIGS
     } else {
         &permissions::INCREMENT_LOGGERS
     };
-    let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
-    let judged =
-        config_changes::validate_all(&call, &config, ROWS, resources, id, Some(loggers), judge)
+    let results = config_changes::validate_all(
+        &call,
+        &config,
+        PERMISSIONS,
+        resources,
+        id,
+        Some(logger_permission),
+        |resource| validate(&config, &image, resource, validates_broker_settings),
+    )
+    .await;
+    let results =
+        topic_rules::refuse_settings(&call.context, resources, results, check_incremental_rules)
             .await;
-    let judged =
-        topic_rules::refuse_settings(&call.context, resources, judged, check_incremental_rules)
-            .await;
-    let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
-        let judgement = judgement.and_then(|()| protect(&call, resource));
-        judgement
-            .map(|()| is_logger(resource).then(|| done(&call, resource, request.validate_only)))
+
+    let mut local_results = Vec::with_capacity(resources.len());
+    for (resource, result) in resources.iter().zip(results) {
+        local_results.push(match result.and_then(|()| check_protections(&call, resource)) {
+            Ok(()) if is_logger(resource) => {
+                Ok(Some(answer_logger(&call, resource, request.validate_only)))
+            }
+            Ok(()) => Ok(None),
+            Err(error) => Err(error),
+        });
+    }
+
+    let ask_controller = async |resources: Vec<AlterConfigsResource>| {
+        let changes = Vec::from_iter(resources.iter().map(guarded_change));
+        let visible_tags = guards::visible_tags(&call, &changes).await;
+        let names: Vec<&str> =
+            resources.iter().map(|resource| resource.resource_name.as_str()).collect();
+        let may_sync_mirror = topic_rules::may_sync_mirror(&call, &names).await;
+        let forwarded = IncrementalAlterConfigsRequest { resources, ..request.clone() };
+        Ok(forward::ask_for_settings(&call, forwarded, visible_tags, may_sync_mirror)
+            .await?
+            .responses)
     };
-    let judged = resources.iter().zip(judged).map(answer_loggers).collect();
-    let ask = async |resources: Vec<AlterConfigsResource>| {
-        let visible =
-            guards::visible_tags(&call, &Vec::from_iter(resources.iter().map(named))).await;
-        let names: Vec<&str> = resources.iter().map(|one| one.resource_name.as_str()).collect();
-        let is_sync = topic_rules::may_sync_mirror(&call, &names).await;
-        let passed_on = IncrementalAlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask_for_settings(&call, passed_on, visible, is_sync).await?.responses)
-    };
-    let responses = config_changes::pass_on(resources, judged, ask, refused).await;
+    let responses =
+        config_changes::forward_remaining(resources, local_results, ask_controller, refused).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-fn named(resource: &AlterConfigsResource) -> guards::Change<'_> {
+/// Describes the change of `resource` for the checks that protect masks.
+fn guarded_change(resource: &AlterConfigsResource) -> guards::Change<'_> {
     let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
     let (kind, name) = id(resource);
     let tags = resource
         .configs
         .iter()
-        .find(|it| it.name == MASKED_TAGS)
-        .and_then(|it| it.value.as_deref());
+        .find(|change| change.name == MASKED_TAGS)
+        .and_then(|change| change.value.as_deref());
     guards::Change { kind: ResourceType(kind), name, tags, keys, replaces: false }
 }
 
@@ -99,13 +119,14 @@ fn id(resource: &AlterConfigsResource) -> (i8, &str) {
 }
 
 /// Rejects a change that would disable compaction of the schema registry's topic, or lift a mask unchecked.
-fn protect(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
-    guards::check_controller(call, &named(resource))?;
-    let mut changes = resource.configs.iter().filter(|change| change.name == "cleanup.policy");
-    changes.try_for_each(|change| {
+fn check_protections(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
+    guards::check_controller(call, &guarded_change(resource))?;
+    for change in resource.configs.iter().filter(|change| change.name == "cleanup.policy") {
         let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
-        check_policy(&call.context, id(resource), change.value.as_deref().filter(|_| is_set))
-    })
+        let new_policy = if is_set { change.value.as_deref() } else { None };
+        check_policy(&call.context, id(resource), new_policy)?;
+    }
+    Ok(())
 }
 
 fn is_logger(resource: &AlterConfigsResource) -> bool {
@@ -114,12 +135,17 @@ fn is_logger(resource: &AlterConfigsResource) -> bool {
 
 /// Applies changes of log levels. They last until this node stops, and are not persisted.
 fn change_levels(call: &Call, resource: &AlterConfigsResource) {
-    let change = |change: &'_ AlterableConfig| {
-        let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
-        (change.name.clone(), change.value.clone().filter(|_| is_set))
-    };
-    let changes: Vec<_> = resource.configs.iter().map(change).collect();
+    let changes: Vec<_> = resource
+        .configs
+        .iter()
+        .map(|change| {
+            let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
+            let level = if is_set { change.value.clone() } else { None };
+            (change.name.clone(), level)
+        })
+        .collect();
     logging::change(changes.iter().map(|(name, level)| (name.as_str(), level.as_deref())));
+
     let id = call.context.node_id;
     for (name, level) in changes {
         let text = format!(
@@ -130,7 +156,8 @@ fn change_levels(call: &Call, resource: &AlterConfigsResource) {
     }
 }
 
-fn done(
+/// Applies a validated change of log levels, unless `validate_only` is set, and returns its result.
+fn answer_logger(
     call: &Call,
     resource: &AlterConfigsResource,
     validate_only: bool,
@@ -146,14 +173,15 @@ fn done(
     }
 }
 
-/// Validates a resource before it is forwarded to the controller.
-fn judge(
+/// Validates the changes of one resource. If they are this node's own settings or the brokers'
+/// defaults, and this node can validate them, returns the configuration that would result.
+fn validate(
     config: &Config,
     image: &Image,
     resource: &AlterConfigsResource,
     validates_broker_settings: bool,
 ) -> Result<Option<Config>, ApiError> {
-    let named: Vec<_> = resource
+    let keys: Vec<_> = resource
         .configs
         .iter()
         .map(|change| {
@@ -162,7 +190,8 @@ fn judge(
             (change.name.as_str(), is_missing)
         })
         .collect();
-    config_changes::check_changes(&named)?;
+    config_changes::check_changes(&keys)?;
+
     let mut changes = Vec::with_capacity(resource.configs.len());
     for change in &resource.configs {
         let operation = Operation::from_code(change.config_operation).ok_or_else(|| {
@@ -170,6 +199,7 @@ fn judge(
         })?;
         changes.push(Change { name: &change.name, operation, value: change.value.as_deref() });
     }
+
     let name = resource.resource_name.as_str();
     let set = changes.iter().filter(|change| change.operation != Operation::Delete);
     let sets_own_tls = config_changes::sets_own_tls(config, name, set.map(|change| change.name));
@@ -200,6 +230,7 @@ fn refused(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsRes
 #[cfg(test)]
 mod tests {
     use super::*;
+    use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 
     fn told(kind: i8, name: &str, key: &str, operation: i8, value: Option<&str>) -> String {
         let config = Config::combined([]);
@@ -215,7 +246,7 @@ mod tests {
             configs: vec![change],
             ..Default::default()
         };
-        judge(&config, &Image::default(), &resource, true)
+        validate(&config, &Image::default(), &resource, true)
             .map_or_else(|error| error.to_string(), |_| "ok".to_owned())
     }
 

@@ -33,25 +33,30 @@ pub(crate) async fn handle(call: Call, request: InitProducerIdRequest) -> InitPr
     }
 }
 
+/// Checks the permissions and the request, and returns the producer's id and epoch.
 async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     let Some(id) = request.transactional_id.as_deref() else {
+        // An idempotent producer needs IdempotentWrite on the cluster, or Write on any topic.
         let granted = call.may_cluster(&permissions::INIT_PRODUCER).await
             || call.may_any(&permissions::INIT_PRODUCER_ANY_TOPIC).await;
         if !granted {
             return Err(permissions::INIT_PRODUCER.error);
         }
-        expected(request)?;
+        // Only validated: a producer without a transactional id always gets a new id.
+        current_producer(request)?;
         return Ok((call.context.producer_ids.next(&call.context).await?, 0));
     };
+
     call.check(&permissions::INIT_TRANSACTION, id).await?;
     if request.enable2_pc {
         call.check(&permissions::INIT_TWO_PHASE, id).await?;
     }
-    let expected = expected(request)?;
+    let expected = current_producer(request)?;
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
     let timeout_ms = timeout_ms(call, request)?;
+
     let reply = ask(call, id, |fresh_id| TransactionRequest::Init {
         transactional_id: id.to_owned(),
         timeout_ms,
@@ -64,8 +69,8 @@ async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Prod
     }
 }
 
-/// The id and epoch that the producer already has.
-fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCode> {
+/// The id and epoch that the producer already has. It must give both or neither.
+fn current_producer(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCode> {
     let id = request.producer_id;
     let epoch = request.producer_epoch;
     match (id == NO_PRODUCER_ID, epoch == NO_PRODUCER_EPOCH) {
@@ -75,6 +80,8 @@ fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCo
     }
 }
 
+/// Validates the transaction's timeout and the options for two-phase commit, and returns the
+/// timeout that applies.
 fn timeout_ms(call: &Call, request: &InitProducerIdRequest) -> Result<i32, ErrorCode> {
     let config = call.context.config.load();
     if request.enable2_pc && !config.transaction_two_phase_commit_enable() {
@@ -83,6 +90,7 @@ fn timeout_ms(call: &Call, request: &InitProducerIdRequest) -> Result<i32, Error
     if request.keep_prepared_txn {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     let asked_ms = request.transaction_timeout_ms;
     let max_ms = if request.enable2_pc { i32::MAX } else { config.transaction_max_timeout_ms() };
     if !(1..=max_ms).contains(&asked_ms) {

@@ -1,5 +1,6 @@
-//! Encodes JoinGroup responses. The leader's has the metadata of all members. Large metadata is sent from the group's
-//! own memory, so that a response of many megabytes needs hardly any more.
+//! Encodes JoinGroup responses. The response for the group's leader has the metadata of all
+//! members. Large metadata is sent from the group's own memory, so that a response of many
+//! megabytes needs hardly any more.
 //!
 //! Responses without large metadata are encoded as usual.
 
@@ -21,11 +22,11 @@ const PIECE_BYTES_MIN: usize = 16 << 10;
 pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request = table::decode::<JoinGroupRequest>(&call, reader)?;
     let head = call.head();
-    let charge = TimeCharge::of::<JoinGroupRequest>(&call);
+    let charge = TimeCharge::new::<JoinGroupRequest>(&call);
     Ok(Box::pin(async move {
         let mut response = join_group::handle(call, request).await;
         if let Some(charge) = charge {
-            charge.take(&mut response);
+            charge.apply(&mut response);
         }
         framed(head, response)
     }))
@@ -45,8 +46,10 @@ fn framed(head: Head, response: JoinGroupResponse) -> Answer {
     }
 }
 
-/// The members are the last field of the response, and the metadata the last field of a member. Both are encoded empty
-/// first, and then replaced.
+/// Encodes a response in which each large metadata is a piece of its own.
+///
+/// The members are the last field of the response, and the metadata is the last field of a member.
+/// So both are encoded empty by the generated codec first, and then replaced.
 fn in_pieces(head: Head, mut response: JoinGroupResponse) -> Result<Outgoing, EncodeError> {
     let version = head.version;
     let members = std::mem::take(&mut response.members);
@@ -54,6 +57,7 @@ fn in_pieces(head: Head, mut response: JoinGroupResponse) -> Result<Outgoing, En
     response.encode(&mut writer, version)?;
     writer.set_flexible(JoinGroupResponse::is_flexible(version));
     replace_empty(&mut writer, members.len())?;
+
     let mut pieces = Vec::new();
     for mut member in members {
         let metadata: Bytes = std::mem::take(&mut member.metadata);
@@ -67,6 +71,7 @@ fn in_pieces(head: Head, mut response: JoinGroupResponse) -> Result<Outgoing, En
         }
         writer.tag_count(0)?;
     }
+
     writer.tag_count(0)?;
     pieces.push(Part::Bytes(writer.into_buffer()));
     Ok(joined(pieces))
@@ -89,13 +94,9 @@ fn replace_empty(writer: &mut Writer, count: usize) -> Result<(), EncodeError> {
     Ok(())
 }
 
+/// Makes a frame of `pieces`, the first of which has the header.
 fn joined(pieces: Vec<Part>) -> Outgoing {
-    let length = |part: &Part| match part {
-        Part::Bytes(bytes) => bytes.len(),
-        Part::Shared(bytes) => bytes.len(),
-        Part::File(piece) => piece.len,
-    };
-    let more_bytes = pieces.iter().skip(1).map(length).sum();
+    let more_bytes = pieces.iter().skip(1).map(Part::len).sum();
     let mut pieces = pieces.into_iter();
     let head = match pieces.next() {
         Some(Part::Bytes(head)) => end_frame(head, more_bytes),

@@ -24,9 +24,9 @@ pub(crate) async fn handle(call: Call, request: JoinGroupRequest) -> JoinGroupRe
     if let Err(code) = call.check(&permissions::JOIN_GROUP, &group_id).await {
         return refused(version, code);
     }
-    let asked = GroupRequest::Join { request, context: request_context(&call) };
-    match call.context.groups.ask(&group_id, asked).await {
-        Ok(GroupReply::Join(response)) => named(version, response),
+    let join = GroupRequest::Join { request, context: request_context(&call) };
+    match call.context.groups.ask(&group_id, join).await {
+        Ok(GroupReply::Join(response)) => adapt_protocol_name(version, response),
         Ok(_) => refused(version, ErrorCode::UnknownServerError),
         Err(code) => refused(version, code),
     }
@@ -49,11 +49,14 @@ fn filter(call: &Call) -> TopicFilter {
 }
 
 fn refused(version: i16, code: ErrorCode) -> JoinGroupResponse {
-    named(version, JoinGroupResponse { error_code: code.code(), ..JoinGroupResponse::default() })
+    adapt_protocol_name(
+        version,
+        JoinGroupResponse { error_code: code.code(), ..JoinGroupResponse::default() },
+    )
 }
 
 /// Encodes a missing protocol name as empty before version 7, and as null since then.
-fn named(version: i16, mut response: JoinGroupResponse) -> JoinGroupResponse {
+fn adapt_protocol_name(version: i16, mut response: JoinGroupResponse) -> JoinGroupResponse {
     let name = response.protocol_name.take().filter(|name| !name.is_empty());
     response.protocol_name = if version < 7 { Some(name.unwrap_or_default()) } else { name };
     response

@@ -24,14 +24,14 @@ pub(crate) async fn handle(
     let group_id = request.group_id.clone();
     call.check(&permissions::LEAVE_GROUP, &group_id).await?;
     match call.context.groups.ask(&group_id, GroupRequest::Leave(request)).await? {
-        GroupReply::Leave(response) if call.version < 3 => Ok(alone(response)),
+        GroupReply::Leave(response) if call.version < 3 => Ok(for_single_member(response)),
         GroupReply::Leave(response) => Ok(response),
         _ => Err(ErrorCode::UnknownServerError),
     }
 }
 
 /// Before version 3 the error of the only member is the top-level error.
-fn alone(mut response: LeaveGroupResponse) -> LeaveGroupResponse {
+fn for_single_member(mut response: LeaveGroupResponse) -> LeaveGroupResponse {
     if let Some(member) = response.members.pop()
         && response.error_code == 0
     {

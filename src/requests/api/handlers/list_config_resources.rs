@@ -29,30 +29,28 @@ pub(crate) async fn handle(
     answer(&call.context.image(), &request, call.version)
 }
 
+/// Lists the resources of the requested types, or of all types if the request names none.
 fn answer(
     image: &Image,
     request: &ListConfigResourcesRequest,
     version: i16,
 ) -> ListConfigResourcesResponse {
-    let asked: Vec<ResourceType> = match (version, request.resource_types.as_slice()) {
+    let requested: Vec<ResourceType> = match (version, request.resource_types.as_slice()) {
         (0, _) => vec![ResourceType::CLIENT_METRICS],
         (_, []) => ALL.to_vec(),
         (_, kinds) => kinds.iter().copied().map(ResourceType).collect(),
     };
-    if !asked.iter().all(|kind| ALL.contains(kind)) {
+    if !requested.iter().all(|kind| ALL.contains(kind)) {
         let error_code = ErrorCode::UnsupportedVersion.code();
         return ListConfigResourcesResponse { error_code, ..Default::default() };
     }
-    let kinds = ALL.into_iter().filter(|kind| asked.contains(kind));
-    let resource = |kind: ResourceType| {
-        move |resource_name: String| ConfigResource {
-            resource_name,
-            resource_type: kind.0,
-            ..Default::default()
-        }
-    };
-    let config_resources =
-        kinds.flat_map(|kind| names(image, kind).into_iter().map(resource(kind))).collect();
+
+    let mut config_resources = Vec::new();
+    for kind in ALL.into_iter().filter(|kind| requested.contains(kind)) {
+        config_resources.extend(names(image, kind).into_iter().map(|resource_name| {
+            ConfigResource { resource_name, resource_type: kind.0, ..Default::default() }
+        }));
+    }
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 

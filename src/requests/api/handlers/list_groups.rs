@@ -11,14 +11,15 @@ use crate::api::permissions;
 use vltava_groups::describe::Filters;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::messages::list_groups::{
-    ListGroupsRequest, ListGroupsResponse, ListedGroup,
-};
+use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 
+/// Collects the groups of all shards. A caller who may not describe the cluster sees only the
+/// groups that it may describe.
 pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
     let sees_all = call.may_cluster(&permissions::LIST_ALL_GROUPS).await;
-    let mut all = ListGroupsResponse::default();
+    let mut listed = ListGroupsResponse::default();
     let filters = Arc::new(Filters::new(&request));
+
     for answer in call.context.groups.ask_all(|| GroupRequest::List(filters.clone())).await {
         let response = match answer {
             Ok(GroupReply::List(response)) => response,
@@ -26,22 +27,20 @@ pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroups
             Err(code) => refused(code),
         };
         match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) if sees_all => listed.groups.extend(response.groups),
             Some(ErrorCode::None) => {
-                let names = response
-                    .groups
-                    .iter()
-                    .filter(|_| !sees_all)
-                    .map(|group| group.group_id.as_str());
+                let names = response.groups.iter().map(|group| group.group_id.as_str());
                 let hidden = call.denied(&permissions::LIST_GROUPS, names).await;
-                let shown = |group: &ListedGroup| !hidden.contains(&group.group_id);
-                all.groups.extend(response.groups.into_iter().filter(shown));
+                listed.groups.extend(
+                    response.groups.into_iter().filter(|group| !hidden.contains(&group.group_id)),
+                );
             }
             // The shard has moved, and its new coordinator lists its groups.
             Some(ErrorCode::NotCoordinator) => {}
             _ => return ListGroupsResponse { groups: Vec::new(), ..response },
         }
     }
-    all
+    listed
 }
 
 fn refused(code: ErrorCode) -> ListGroupsResponse {

@@ -70,12 +70,24 @@ struct Found {
 
 const NOTHING: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
 
+/// A search that may have to wait for remote storage, with the place of its result in the response.
+struct RemoteSearch<'a> {
+    topic_index: usize,
+    partition_index: usize,
+    topic_id: Uuid,
+    wanted: &'a ListOffsetsPartition,
+}
+
+/// Answers the partitions that need only the local log one after the other, and then those that may
+/// need remote storage side by side.
 pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let mut response = ListOffsetsResponse::default();
     let isolation = isolation::is_read_committed(request.isolation_level);
+    let read_committed = isolation == Ok(true);
     let replica_id = request.replica_id;
     let repeated = repeated(&request);
     let mut remote = Vec::new();
+
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
         let granted = if call.is_table_writer() {
@@ -84,6 +96,7 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
             call.check(&permissions::LIST_OFFSETS, &topic.name).await
         };
         let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
+
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
             let found = if let Err(code) = isolation.and(granted) {
@@ -91,12 +104,18 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
             } else if repeated.is_some_and(|repeated| repeated.contains(&wanted.partition_index)) {
                 Err(ErrorCode::InvalidRequest)
             } else if needs_remote(&call, topic_id, wanted) {
-                remote.push(((response.topics.len(), partitions.len()), topic_id, wanted));
+                remote.push(RemoteSearch {
+                    topic_index: response.topics.len(),
+                    partition_index: partitions.len(),
+                    topic_id,
+                    wanted,
+                });
                 // A placeholder, which is replaced if the search ends in time.
                 Err(ErrorCode::RequestTimedOut)
             } else {
-                find(&call, topic_id, wanted, isolation == Ok(true), replica_id).await
+                find(&call, topic_id, wanted, read_committed, replica_id).await
             };
+
             let is_for_follower = found.is_ok() && wanted.timestamp == EARLIEST && replica_id >= 0;
             let mut answer = answer(call.version, wanted, found);
             if is_for_follower && let Some(removals) = removals(&call, topic_id, wanted) {
@@ -110,25 +129,33 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
             ..Default::default()
         });
     }
-    let end = deadline_of(&call, &request);
-    for some in remote.chunks(SEARCHES_MAX) {
-        let searches = some.iter().map(async |(_, topic_id, wanted)| {
-            let search = find(&call, *topic_id, wanted, isolation == Ok(true), replica_id);
-            deadline::until(end, search).await
+
+    let end = remote_deadline(&call, &request);
+    for chunk in remote.chunks(SEARCHES_MAX) {
+        let searches = chunk.iter().map(async |search| {
+            let finding = find(&call, search.topic_id, search.wanted, read_committed, replica_id);
+            deadline::until(end, finding).await
         });
-        for (((topic, partition), _, wanted), found) in some.iter().zip(together(searches).await) {
-            let expired = &call.context.metrics.tiering.expired_list_offsets;
-            expired.fetch_add(found.is_none().into(), Ordering::Relaxed);
+        for (search, found) in chunk.iter().zip(together(searches).await) {
+            if found.is_none() {
+                call.context.metrics.tiering.expired_list_offsets.fetch_add(1, Ordering::Relaxed);
+            }
             let found = found.unwrap_or(Err(ErrorCode::RequestTimedOut));
-            response.topics[*topic].partitions[*partition] = answer(call.version, wanted, found);
+            response.topics[search.topic_index].partitions[search.partition_index] =
+                answer(call.version, search.wanted, found);
         }
     }
     response
 }
 
-/// The reasons for a log's start, if one of our nodes asks. Some clients send a replica id too.
+/// The reasons for a log's start, if the caller is a node of Vltava. The replica id alone does not
+/// show that, because some clients send one too.
 fn removals(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> Option<Removals> {
-    call.session.software.get().filter(|(name, _)| identity::is_own(name) && call.version >= 6)?;
+    let is_vltava = call.session.software.get().is_some_and(|(name, _)| identity::is_own(name));
+    // Versions before 6 have no tagged fields.
+    if !is_vltava || call.version < 6 {
+        return None;
+    }
     let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
     Some(call.context.partitions.get(&id)?.open_view()?.removals())
 }
@@ -142,11 +169,11 @@ fn needs_remote(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> b
             .context
             .partitions
             .get(&id)
-            .is_some_and(|one| one.is_diskless() || (is_by_time && one.is_tiered()))
+            .is_some_and(|replica| replica.is_diskless() || (is_by_time && replica.is_tiered()))
 }
 
 /// The end of the wait for remote storage.
-fn deadline_of(call: &Call, request: &ListOffsetsRequest) -> Instant {
+fn remote_deadline(call: &Call, request: &ListOffsetsRequest) -> Instant {
     let timeout_ms = match request.timeout_ms {
         asked @ 1.. => asked.into(),
         _ => call.context.config.load().remote_list_offsets_request_timeout_ms(),
@@ -160,9 +187,10 @@ fn repeated(request: &ListOffsetsRequest) -> HashMap<&str, HashSet<i32>> {
     let mut repeated: HashMap<_, HashSet<_>> = HashMap::new();
     for topic in &request.topics {
         let name = topic.name.as_str();
-        let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
-        for again in indexes.filter(|index| !seen.insert((name, *index))) {
-            repeated.entry(name).or_default().insert(again);
+        for partition in &topic.partitions {
+            if !seen.insert((name, partition.partition_index)) {
+                repeated.entry(name).or_default().insert(partition.partition_index);
+            }
         }
     }
     repeated
@@ -188,6 +216,7 @@ fn answer(
     }
 }
 
+/// Checks that this node may answer for the partition, and finds the offset that `wanted` asks for.
 async fn find(
     call: &Call,
     topic_id: Uuid,
@@ -206,18 +235,21 @@ async fn find(
     if call.version < least_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
     let replica = call.context.replica(&id)?;
     match replica_id {
         DEBUGGER => replica.check_epoch(wanted.current_leader_epoch)?,
         _ => replica.check_leader(wanted.current_leader_epoch)?,
     }
+
     // A schema registry answers "not found" once it has read up to this offset, so a replaced leader must not return a
     // stale one.
     let is_registry = call.client_id.as_deref().is_some_and(|id| id.starts_with(CLIENT_PREFIX));
     if is_registry && !replica.still_leads().await {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+
     let from_client = replica_id == CONSUMER;
     if from_client && !read_committed && wanted.timestamp == LATEST {
         let leader_epoch = replica.leader_epoch();
@@ -225,6 +257,7 @@ async fn find(
             return Ok(Found { offset, timestamp: -1, leader_epoch });
         }
     }
+
     let parts = (&*call.context.partitions, &call.context.readers);
     let found = look_up(parts, &replica, wanted.timestamp, read_committed, from_client).await;
     // Checked after the end is known, so that no record before it was written under a key.
@@ -240,12 +273,18 @@ async fn find(
 /// The end of a partition whose log is not open, if that is known without opening it: monitors ask for the ends of all
 /// partitions.
 async fn end_without_opening(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
-    let logs = call.context.logs.clone().filter(|_| replica.open_view().is_none())?;
-    let own = replica.clone();
-    let look = move || logs.end_without_opening(own.log_dir(), &own.name, own.id.topic_id);
-    replica.device().run(look).await.ok().flatten()
+    let logs = call.context.logs.clone()?;
+    if replica.open_view().is_some() {
+        return None;
+    }
+    let closed = replica.clone();
+    let read_end =
+        move || logs.end_without_opening(closed.log_dir(), &closed.name, closed.id.topic_id);
+    replica.device().run(read_end).await.ok().flatten()
 }
 
+/// Finds the offset for a `timestamp` or a special value in the replica's log. `from_client` is set
+/// for consumers, which see only committed records.
 async fn look_up(
     parts: Parts<'_>,
     replica: &Arc<Replica>,
@@ -257,38 +296,45 @@ async fn look_up(
         Some(view) => view,
         None => replica.device().unless_stuck(replica.view()).await??,
     };
+
     // Until a new leader knows the committed offset, its high watermark may be lower than an offset that consumers saw
     // from the last leader. This flag is read first, because the high watermark may rise meanwhile.
-    let is_known = !from_client || replica.knows_committed();
+    let knows_committed = !from_client || replica.knows_committed();
     // For clients the latest offset is the end of the records that they can read.
-    let last = match (from_client, read_committed) {
-        (false, _) => view.log_end_offset(),
-        (true, true) => view.last_stable_offset(),
-        (true, false) => view.high_watermark(),
+    let end = if !from_client {
+        view.log_end_offset()
+    } else if read_committed {
+        view.last_stable_offset()
+    } else {
+        view.high_watermark()
     };
-    let at = |offset| Found {
+    let with_epoch = |offset| Found {
         offset,
         timestamp: -1,
         leader_epoch: view.epoch_for_offset(offset).unwrap_or(-1),
     };
+
     match timestamp {
-        LATEST if !is_known => Err(ErrorCode::OffsetNotAvailable),
+        LATEST if !knows_committed => Err(ErrorCode::OffsetNotAvailable),
         LATEST => {
             let leader_epoch = view.latest_epoch().map_or(-1, |entry| entry.epoch);
-            Ok(Found { offset: last, timestamp: -1, leader_epoch })
+            Ok(Found { offset: end, timestamp: -1, leader_epoch })
         }
-        EARLIEST => Ok(at(view.log_start_offset())),
-        EARLIEST_LOCAL if replica.is_tiered() => Ok(at(view.local_start_offset())),
-        EARLIEST_LOCAL => Ok(at(view.log_start_offset())),
+        EARLIEST => Ok(with_epoch(view.log_start_offset())),
+        EARLIEST_LOCAL if replica.is_tiered() => Ok(with_epoch(view.local_start_offset())),
+        EARLIEST_LOCAL => Ok(with_epoch(view.log_start_offset())),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !replica.is_tiered() => Ok(NOTHING),
-        LATEST_TIERED => Ok(at(view.highest_remote_offset().unwrap_or(-1))),
-        EARLIEST_PENDING_UPLOAD => Ok(pending_upload(&view).map_or(NOTHING, at)),
-        _ => match search(parts, replica, &view, timestamp).await? {
-            found if !is_known && found.is_none_or(|found| found.offset >= last) => {
-                Err(ErrorCode::OffsetNotAvailable)
+        LATEST_TIERED => Ok(with_epoch(view.highest_remote_offset().unwrap_or(-1))),
+        EARLIEST_PENDING_UPLOAD => Ok(pending_upload(&view).map_or(NOTHING, with_epoch)),
+        _ => {
+            let found = search(parts, replica, &view, timestamp).await?;
+            // A record beyond the high watermark may turn out to be committed, so "nothing" could
+            // be wrong.
+            if !knows_committed && found.is_none_or(|found| found.offset >= end) {
+                return Err(ErrorCode::OffsetNotAvailable);
             }
-            found => Ok(below(found, last)),
-        },
+            Ok(below(found, end))
+        }
     }
 }
 
@@ -309,21 +355,22 @@ async fn search(
     view: &Arc<PartitionView>,
     timestamp: i64,
 ) -> Result<Option<TimedOffset>, ErrorCode> {
-    let failed = |failed: &SearchError| {
-        let remote = Remote::new(table, replica, view).ok().filter(|_| replica.is_tiered());
-        match remote.zip(failed.damaged_at) {
-            Some((remote, at))
-                if readers.repair(remote.clone(), at.max(view.log_start_offset())) =>
-            {
-                ErrorCode::ReplicaNotAvailable
-            }
-            _ => replica.search_failed(failed),
+    // A damaged local segment is repaired from remote storage if possible, and the client retries.
+    let error_code = |error: &SearchError| {
+        if let Ok(remote) = Remote::new(table, replica, view)
+            && replica.is_tiered()
+            && let Some(damaged_at) = error.damaged_at
+            && readers.repair(remote, damaged_at.max(view.log_start_offset()))
+        {
+            return ErrorCode::ReplicaNotAvailable;
         }
+        replica.search_failed(error)
     };
+
     if timestamp == MAX_TIMESTAMP {
         let local = view.clone();
         let found = replica.device().run(move || local.offset_for_max_timestamp()).await?;
-        return match found.map_err(|error| failed(&error))? {
+        return match found.map_err(|error| error_code(&error))? {
             Some(batch) if replica.is_diskless() => {
                 let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
                 Box::pin(diskless.find_record(view, batch, batch.timestamp)).await
@@ -331,20 +378,23 @@ async fn search(
             found => Ok(found),
         };
     }
+
     // The search future is boxed, because it is large, and most requests only ask for a log's start or end.
-    let searching = Box::pin(first_since(table, (replica, view), timestamp, failed));
-    match table.tier().filter(|_| view.log_start_offset() < view.local_start_offset()) {
-        Some(tier) => {
-            readers.admit(tier).ok_or(ErrorCode::ReplicaNotAvailable)?.run(searching).await
-        }
-        None => searching.await,
+    let searching = Box::pin(first_since(table, (replica, view), timestamp, error_code));
+    if let Some(tier) = table.tier()
+        && view.log_start_offset() < view.local_start_offset()
+    {
+        // The search may read remote segments, so it needs a place among the remote readers.
+        return readers.admit(tier).ok_or(ErrorCode::ReplicaNotAvailable)?.run(searching).await;
     }
+    searching.await
 }
 
-/// Ignores records that the client cannot read yet.
-fn below(found: Option<TimedOffset>, last: i64) -> Found {
+/// Converts the result of a search. A record at or after `end`, which the client cannot read yet,
+/// counts as none.
+fn below(found: Option<TimedOffset>, end: i64) -> Found {
     match found {
-        Some(found) if found.offset < last => Found {
+        Some(found) if found.offset < end => Found {
             offset: found.offset,
             timestamp: found.timestamp,
             leader_epoch: found.leader_epoch,
@@ -395,7 +445,8 @@ mod tests {
             let (replica, _partition) = running().await;
             replica.with_log(append).await.expect("the partition runs");
             elect(&replica, 1, 1);
-            let (table, readers) = Default::default();
+            let table = Default::default();
+            let readers = Default::default();
             let code = async || look_up((&table, &readers), &replica, 6, false, true).await.err();
             assert_eq!(code().await, Some(ErrorCode::OffsetNotAvailable));
             let commit = replica.with_log(|log| log.set_high_watermark(1));

@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     call: Call,
     request: ListPartitionReassignmentsRequest,
 ) -> Result<ListPartitionReassignmentsResponse, ApiError> {
-    call.check_whole(&permissions::LIST_REASSIGNMENTS).await?;
+    call.check_cluster_with_message(&permissions::LIST_REASSIGNMENTS).await?;
     let topics = answer(&call.context.image(), request.topics);
     Ok(ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() })
 }
@@ -25,18 +25,23 @@ pub(crate) async fn handle(
 /// The moves of the requested partitions, or of all.
 fn answer(image: &Image, wanted: Option<Vec<Wanted>>) -> Vec<OngoingTopicReassignment> {
     let Some(mut wanted) = wanted else {
-        let all = image.topics.iter();
-        return all.filter_map(|topic| ongoing(topic, topic.partitions.iter())).collect();
+        return image
+            .topics
+            .iter()
+            .filter_map(|topic| ongoing(topic, topic.partitions.iter()))
+            .collect();
     };
     dedup::keep_first_partitions(&mut wanted, |topic| {
         (topic.name.clone(), &mut topic.partition_indexes)
     });
-    let found = wanted.iter().filter_map(|wanted| {
-        let topic = image.topics.by_name(&wanted.name)?;
-        let partitions = wanted.partition_indexes.iter();
-        ongoing(topic, partitions.filter_map(|id| Some((*id, topic.partition(*id)?))))
-    });
-    found.collect()
+    wanted
+        .iter()
+        .filter_map(|wanted| {
+            let topic = image.topics.by_name(&wanted.name)?;
+            let partitions = wanted.partition_indexes.iter();
+            ongoing(topic, partitions.filter_map(|id| Some((*id, topic.partition(*id)?))))
+        })
+        .collect()
 }
 
 /// The moves among the `partitions` of `topic`; none if there are none.
@@ -54,9 +59,11 @@ fn ongoing<'a>(
             ..Default::default()
         })
         .collect();
-    let name = topic.name.to_string();
-    (!partitions.is_empty()).then(|| OngoingTopicReassignment {
-        name,
+    if partitions.is_empty() {
+        return None;
+    }
+    Some(OngoingTopicReassignment {
+        name: topic.name.to_string(),
         partitions,
         ..Default::default()
     })

@@ -23,22 +23,26 @@ pub(crate) async fn handle(
 ) -> Result<ListTransactionsResponse, ErrorCode> {
     let unknown_state_filters = Filters::unknown_states(&request);
     let filters = Arc::new(Filters::new(request)?);
-    let mut all = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
-    let ask = || TransactionRequest::List(filters.clone());
-    for answer in call.context.transactions.ask_all(ask).await {
-        let found = found(answer)?;
-        let names = found.iter().map(|one| one.transactional_id.as_str());
-        let hidden = call.denied(&permissions::LIST_TRANSACTIONS, names).await;
-        let is_shown = |one: &TransactionState| !hidden.contains(&one.transactional_id);
-        all.transaction_states.extend(found.into_iter().filter(is_shown));
+    let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
+
+    for answer in
+        call.context.transactions.ask_all(|| TransactionRequest::List(filters.clone())).await
+    {
+        let mut transactions = transactions_in(answer)?;
+        let ids = transactions.iter().map(|transaction| transaction.transactional_id.as_str());
+        let hidden = call.denied(&permissions::LIST_TRANSACTIONS, ids).await;
+        transactions.retain(|transaction| !hidden.contains(&transaction.transactional_id));
+        response.transaction_states.extend(transactions);
     }
-    Ok(all)
+    Ok(response)
 }
 
 /// The transactions of one shard. If it has moved, its new coordinator lists them.
-fn found(answer: Result<TransactionReply, ErrorCode>) -> Result<Vec<TransactionState>, ErrorCode> {
+fn transactions_in(
+    answer: Result<TransactionReply, ErrorCode>,
+) -> Result<Vec<TransactionState>, ErrorCode> {
     match answer {
-        Ok(TransactionReply::List(found)) => Ok(found),
+        Ok(TransactionReply::List(transactions)) => Ok(transactions),
         Ok(TransactionReply::Refused(ErrorCode::NotCoordinator))
         | Err(ErrorCode::NotCoordinator) => Ok(Vec::new()),
         Ok(reply) => Err(reply.error()),
@@ -52,7 +56,7 @@ mod tests {
 
     #[test]
     fn a_shard_that_moves_does_not_spoil_the_list() {
-        let refused = |code| found(Ok(TransactionReply::Refused(code)));
+        let refused = |code| transactions_in(Ok(TransactionReply::Refused(code)));
         assert_eq!(refused(ErrorCode::NotCoordinator), Ok(Vec::new()));
         let loading = ErrorCode::CoordinatorLoadInProgress;
         assert_eq!(refused(loading), Err(loading));

@@ -13,6 +13,7 @@
 //! random broker.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::{auto_create, permissions};
@@ -36,6 +37,8 @@ const BY_ID_SINCE: i16 = 12;
 /// The first version with LISTENER_NOT_FOUND. Earlier versions get LEADER_NOT_AVAILABLE.
 pub(super) const LISTENER_ERROR_SINCE: i16 = 6;
 
+/// Describes the brokers and the requested topics. Plain requests for all topics are served by
+/// `metadata_of_all`.
 pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResponse {
     if let Some(topics) = &request.topics
         && call.version < BY_ID_SINCE
@@ -43,20 +46,25 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
     {
         return invalid(topics);
     }
+
+    // A tool may ask for the names of the topics that it may not describe, if it may describe the
+    // cluster.
     let mut unknown_tags = UnknownTags::default();
-    let names_hidden = request.unknown_tags.get(tag::HIDDEN_TOPICS).is_some()
+    let lists_hidden = request.unknown_tags.get(tag::HIDDEN_TOPICS).is_some()
         && call.may_cluster(&permissions::METADATA_OPERATIONS).await;
-    if names_hidden {
+    if lists_hidden {
         unknown_tags.push(tag::HIDDEN_TOPICS, &[]);
     }
+
     let mut topics = match &request.topics {
-        None => all_topics(&call, names_hidden).await,
+        None => all_topics(&call, lists_hidden).await,
         Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call, false).await,
         Some(topics) => {
             let may_create = request.allow_auto_topic_creation || call.version < 4;
             some_topics(&call, topics, may_create).await
         }
     };
+
     if request.include_topic_authorized_operations {
         let denied = permissions::METADATA.error.code();
         for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
@@ -67,6 +75,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
             }
         }
     }
+
     let response = response(&call, &call.context.image(), topics);
     MetadataResponse {
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
@@ -79,6 +88,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
     }
 }
 
+/// The response with the brokers on the caller's listener, and with `topics`.
 pub(super) fn response(
     call: &Call,
     image: &Image,
@@ -87,7 +97,7 @@ pub(super) fn response(
     MetadataResponse {
         brokers: brokers(image, &call.session.listener, call.context.node_id),
         cluster_id: Some(call.context.cluster_id.clone()),
-        controller_id: call.context.some_controller(),
+        controller_id: call.context.advertised_controller(),
         topics,
         cluster_authorized_operations: i32::MIN,
         ..Default::default()
@@ -96,42 +106,48 @@ pub(super) fn response(
 
 /// The response to a request by id in a version that only knows names.
 fn invalid(topics: &[MetadataRequestTopic]) -> MetadataResponse {
-    let topic = |topic: &MetadataRequestTopic| MetadataResponseTopic {
+    let topics = topics.iter().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(topic.name.clone().unwrap_or_default()),
         topic_id: topic.topic_id,
         ..Default::default()
-    };
-    MetadataResponse { topics: topics.iter().map(topic).collect(), ..Default::default() }
+    });
+    MetadataResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// The unfenced brokers. While all are fenced, as after a recovery, it is this one: given none, librdkafka forgets all
-/// addresses.
-fn brokers(image: &Image, listener: &str, own: NodeId) -> Vec<MetadataResponseBroker> {
-    let row = |broker: &std::sync::Arc<vltava_metadata::cluster::BrokerRegistration>| {
-        let endpoint = broker.endpoint(listener)?;
-        Some(MetadataResponseBroker {
-            node_id: broker.id,
-            host: endpoint.host.clone(),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.clone(),
-            ..Default::default()
+/// The unfenced brokers that have `listener`. While all brokers are fenced, as after a recovery,
+/// this one is listed all the same: librdkafka would forget all addresses if it got none.
+fn brokers(image: &Image, listener: &str, node_id: NodeId) -> Vec<MetadataResponseBroker> {
+    let are_all_fenced = image.cluster.alive_brokers().next().is_none();
+    let fallback = if are_all_fenced { image.cluster.brokers.get(&node_id) } else { None };
+    image
+        .cluster
+        .alive_brokers()
+        .chain(fallback)
+        .filter_map(|broker| {
+            let endpoint = broker.endpoint(listener)?;
+            Some(MetadataResponseBroker {
+                node_id: broker.id,
+                host: endpoint.host.clone(),
+                port: i32::from(endpoint.port),
+                rack: broker.rack.clone(),
+                ..Default::default()
+            })
         })
-    };
-    let are_fenced = image.cluster.alive_brokers().next().is_none();
-    let own = image.cluster.brokers.get(&own).filter(|_| are_fenced);
-    image.cluster.alive_brokers().chain(own).filter_map(row).collect()
+        .collect()
 }
 
-async fn all_topics(call: &Call, names_hidden: bool) -> Vec<MetadataResponseTopic> {
+/// Describes all topics that the caller may see. With `lists_hidden`, the others are listed too,
+/// with only an error.
+async fn all_topics(call: &Call, lists_hidden: bool) -> Vec<MetadataResponseTopic> {
     let image = call.context.image();
     let permission = &permissions::METADATA_OF_ALL;
-    call.look_ahead(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;
+    call.prefetch_decisions(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;
     let mut described = Vec::new();
     for topic in image.topics.iter() {
         if call.may(permission, &topic.name).await {
             described.push(describe(call, &image, topic));
-        } else if names_hidden {
+        } else if lists_hidden {
             described.push(MetadataResponseTopic {
                 name: Some(topic.name.to_string()),
                 error_code: permissions::METADATA.error.code(),
@@ -142,16 +158,29 @@ async fn all_topics(call: &Call, names_hidden: bool) -> Vec<MetadataResponseTopi
     described
 }
 
+/// The name by which a request asks for `topic`, or `None` if it asks by id. A name beside an id is
+/// ignored.
+fn requested_name(topic: &MetadataRequestTopic) -> Option<&str> {
+    if topic.topic_id.is_zero() { topic.name.as_deref() } else { None }
+}
+
+fn find_topic<'a>(image: &'a Image, topic: &MetadataRequestTopic) -> Option<&'a Arc<TopicImage>> {
+    match requested_name(topic) {
+        Some(name) => image.topics.by_name(name),
+        None => image.topics.by_id(topic.topic_id),
+    }
+}
+
+/// Describes each of `topics` once. If the request and the node allow it, first creates those that
+/// are missing.
 async fn some_topics(
     call: &Call,
     topics: &[MetadataRequestTopic],
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
-    let names = topics
-        .iter()
-        .filter(|topic| topic.topic_id.is_zero())
-        .filter_map(|topic| Some((topic.name.as_deref()?, 1)));
-    call.look_ahead(&permissions::METADATA, names).await;
+    let names = topics.iter().filter_map(|topic| Some((requested_name(topic)?, 1)));
+    call.prefetch_decisions(&permissions::METADATA, names).await;
+
     let mut image = call.context.image();
     let mut seen = HashSet::new();
     let mut visible = Vec::new();
@@ -159,50 +188,44 @@ async fn some_topics(
     for topic in topics {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
-        // A name beside an id is ignored. Otherwise a million different names could request the same topic a million
-        // times.
-        let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
-        if seen.insert((topic.topic_id, name)) {
-            // Checked before a topic is created, so that a hidden topic cannot be created by asking for it.
-            if may_describe(call, &image, topic).await {
-                visible.push(topic)
-            } else {
-                hidden.push(topic)
-            }
+        // The key leaves out a name beside an id, or a million names could request the same topic a
+        // million times.
+        if !seen.insert((topic.topic_id, requested_name(topic))) {
+            continue;
+        }
+        // Checked before a topic is created, so that a hidden topic cannot be created by asking for
+        // it.
+        if may_describe(call, &image, topic).await {
+            visible.push(topic);
+        } else {
+            hidden.push(topic);
         }
     }
-    let missing = |topic: &&MetadataRequestTopic| {
-        topic
-            .name
-            .as_deref()
-            .is_some_and(|name| topic.topic_id.is_zero() && image.topics.by_name(name).is_none())
-    };
-    let wanted: BTreeSet<String> =
-        visible.iter().copied().filter(missing).filter_map(|topic| topic.name.clone()).collect();
+
+    let missing: BTreeSet<String> = visible
+        .iter()
+        .filter_map(|topic| requested_name(topic))
+        .filter(|name| image.topics.by_name(name).is_none())
+        .map(str::to_owned)
+        .collect();
     let mut failed = HashMap::new();
-    if may_create && !wanted.is_empty() && call.context.config.load().auto_create_topics_enable() {
-        let (wanted, refused) = creatable(call, wanted).await;
-        if !wanted.is_empty() {
+    if may_create && !missing.is_empty() && call.context.config.load().auto_create_topics_enable() {
+        let (allowed, denied) = creatable(call, missing).await;
+        if !allowed.is_empty() {
             // The permissions of CreateTopics apply here too.
-            failed = auto_create::create(call, wanted, call.mutations(0)).await;
+            failed = auto_create::create(call, allowed, call.mutations(0)).await;
             image = call.context.image();
         }
-        failed.extend(refused.into_iter().map(|name| (name, permissions::METADATA_CREATE.error)));
+        failed.extend(denied.into_iter().map(|name| (name, permissions::METADATA_CREATE.error)));
     }
-    let describe = |topic: &MetadataRequestTopic| {
-        let found = match topic.name.as_deref() {
-            Some(name) if topic.topic_id.is_zero() => image.topics.by_name(name),
-            _ => image.topics.by_id(topic.topic_id),
-        };
-        match found {
-            Some(found) => describe(call, &image, found),
-            None => unknown(topic, &failed),
-        }
-    };
+
     let mut described = Vec::with_capacity(visible.len() + hidden.len());
     for topic in visible {
         pause_if_due().await;
-        described.push(describe(topic));
+        described.push(match find_topic(&image, topic) {
+            Some(existing) => describe(call, &image, existing),
+            None => unknown(topic, &failed),
+        });
     }
     described.extend(hidden.into_iter().map(refused));
     described
@@ -210,21 +233,20 @@ async fn some_topics(
 
 /// Whether the caller may see the topic. An unknown id reveals nothing.
 async fn may_describe(call: &Call, image: &Image, topic: &MetadataRequestTopic) -> bool {
-    match topic.name.as_deref() {
-        Some(name) if topic.topic_id.is_zero() => call.may(&permissions::METADATA, name).await,
-        _ => match image.topics.by_id(topic.topic_id) {
-            Some(found) => call.may(&permissions::METADATA, &found.name).await,
-            None => true,
-        },
+    if let Some(name) = requested_name(topic) {
+        return call.may(&permissions::METADATA, name).await;
+    }
+    match image.topics.by_id(topic.topic_id) {
+        Some(existing) => call.may(&permissions::METADATA, &existing.name).await,
+        None => true,
     }
 }
 
 /// The response for a hidden topic. It does not reveal whether the topic exists.
 fn refused(topic: &MetadataRequestTopic) -> MetadataResponseTopic {
-    let by_name = topic.topic_id.is_zero();
     MetadataResponseTopic {
         error_code: permissions::METADATA.error.code(),
-        name: topic.name.clone().filter(|_| by_name),
+        name: requested_name(topic).map(str::to_owned),
         topic_id: topic.topic_id,
         ..Default::default()
     }
@@ -239,55 +261,76 @@ async fn creatable(call: &Call, names: BTreeSet<String>) -> (BTreeSet<String>, B
     names.into_iter().partition(|name| !denied.contains(name))
 }
 
+/// The response for a topic that does not exist. `failed` has the errors of the topics that could
+/// not be created.
 fn unknown(
     topic: &MetadataRequestTopic,
     failed: &HashMap<String, ErrorCode>,
 ) -> MetadataResponseTopic {
-    let code = match &topic.name {
-        Some(name) if topic.topic_id.is_zero() => match failed.get(name) {
+    let code = match requested_name(topic) {
+        Some(name) => match failed.get(name) {
             Some(code) => *code,
             None if names::validate(name).is_err() => ErrorCode::InvalidTopicException,
             None => ErrorCode::UnknownTopicOrPartition,
         },
-        _ => ErrorCode::UnknownTopicId,
+        None => ErrorCode::UnknownTopicId,
     };
     let is_internal = topic.name.as_deref().is_some_and(is_internal_topic);
     MetadataResponseTopic {
         error_code: code.code(),
-        name: topic.name.clone().filter(|_| topic.topic_id.is_zero()),
+        name: requested_name(topic).map(str::to_owned),
         topic_id: if code == ErrorCode::UnknownTopicId { topic.topic_id } else { Uuid::ZERO },
         is_internal,
         ..Default::default()
     }
 }
 
+/// Describes an existing topic, as the caller's listener and version see it.
 pub(super) fn describe(call: &Call, image: &Image, topic: &TopicImage) -> MetadataResponseTopic {
-    let listener = &*call.session.listener;
-    let partition = |(index, partition): (i32, &PartitionRegistration)| {
-        let code = leader_code(&image.cluster, partition.leader(), listener, call.version);
-        let listed = |nodes: &[NodeId]| {
-            let mut nodes = nodes.to_vec();
-            nodes.retain(|node| call.version > 0 || is_reachable(&image.cluster, *node, listener));
-            nodes
-        };
-        let replica_nodes = listed(&partition.replicas);
-        let lacks_one = code == ErrorCode::None && replica_nodes.len() < partition.replicas.len();
-        MetadataResponsePartition {
-            error_code: if lacks_one { ErrorCode::ReplicaNotAvailable } else { code }.code(),
-            partition_index: index,
-            leader_id: if code == ErrorCode::None { partition.leader } else { -1 },
-            leader_epoch: partition.leader_epoch,
-            replica_nodes,
-            isr_nodes: listed(&partition.isr),
-            offline_replicas: offline_replicas(&image.cluster, partition, listener),
-            ..Default::default()
-        }
-    };
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|(index, partition)| describe_partition(call, &image.cluster, index, partition));
     MetadataResponseTopic {
         name: Some(topic.name.to_string()),
         topic_id: topic.id,
         is_internal: is_internal_topic(&topic.name),
-        partitions: topic.partitions.iter().map(partition).collect(),
+        partitions: partitions.collect(),
+        ..Default::default()
+    }
+}
+
+/// Describes one partition. Version 0 leaves out the replicas that the client cannot reach, and
+/// reports that as an error.
+fn describe_partition(
+    call: &Call,
+    cluster: &ClusterImage,
+    index: i32,
+    partition: &PartitionRegistration,
+) -> MetadataResponsePartition {
+    let listener = &*call.session.listener;
+    let listed = |nodes: &[NodeId]| {
+        let mut nodes = nodes.to_vec();
+        if call.version == 0 {
+            nodes.retain(|node| is_reachable(cluster, *node, listener));
+        }
+        nodes
+    };
+
+    let leader_error = leader_code(cluster, partition.leader(), listener, call.version);
+    let has_leader = leader_error == ErrorCode::None;
+    let replica_nodes = listed(&partition.replicas);
+    let lacks_replica = replica_nodes.len() < partition.replicas.len();
+    let code =
+        if has_leader && lacks_replica { ErrorCode::ReplicaNotAvailable } else { leader_error };
+    MetadataResponsePartition {
+        error_code: code.code(),
+        partition_index: index,
+        leader_id: if has_leader { partition.leader } else { -1 },
+        leader_epoch: partition.leader_epoch,
+        replica_nodes,
+        isr_nodes: listed(&partition.isr),
+        offline_replicas: offline_replicas(cluster, partition, listener),
         ..Default::default()
     }
 }

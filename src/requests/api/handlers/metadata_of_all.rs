@@ -23,24 +23,25 @@ const THROTTLE_SINCE: i16 = 3;
 /// So many responses are kept, since clients differ in their versions and permissions.
 const KEPT_MAX: usize = 3;
 
-/// All that a response depends on.
+/// Everything that a response depends on: the key under which it is shared.
 struct Basis {
     image: Arc<Image>,
     listener: Arc<str>,
     version: i16,
-    /// Whether the client may see each topic, in the order of names.
+    /// Whether the client may see each topic, in the order of names. Empty without an authorizer.
     visible: Vec<bool>,
 }
 
 impl Basis {
-    fn has_image_of(&self, other: &Self) -> bool {
+    fn has_same_image(&self, other: &Self) -> bool {
         self.image.topics.is_same(&other.image.topics)
             && self.image.cluster.brokers.ptr_eq(&other.image.cluster.brokers)
     }
 
-    fn is(&self, other: &Self) -> bool {
-        self.has_image_of(other)
-            && (&self.listener, self.version) == (&other.listener, other.version)
+    fn matches(&self, other: &Self) -> bool {
+        self.has_same_image(other)
+            && self.listener == other.listener
+            && self.version == other.version
             && self.visible == other.visible
     }
 }
@@ -52,8 +53,9 @@ type Body = (Bytes, ErrorCounts);
 #[derive(Default)]
 pub struct SharedMetadata(Mutex<Vec<(Basis, Body)>>);
 
-/// Whether the `body` of a request has null for its topics, or in version 0 none.
-pub(in crate::api) fn is_asked(version: i16, body: &Reader) -> bool {
+/// Whether the request with this `body` asks for all topics: it has null for them, or in version 0
+/// an empty list.
+pub(in crate::api) fn asks_for_all_topics(version: i16, body: &Reader) -> bool {
     if MetadataRequest::is_flexible(version) {
         body.clone().uvarint().is_ok_and(|count| count == 0)
     } else {
@@ -61,6 +63,7 @@ pub(in crate::api) fn is_asked(version: i16, body: &Reader) -> bool {
     }
 }
 
+/// Starts a Metadata request: with the shared response if it asks for all topics and nothing else.
 pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: MetadataRequest = decode(&call, reader)?;
     let is_plain = request.topics.is_none()
@@ -73,43 +76,55 @@ pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     Ok(Box::pin(async move { framed::<MetadataRequest>(call.head(), respond(&call).await) }))
 }
 
+/// Checks the caller's permissions, and puts its own header and throttle time in front of the
+/// shared body.
 async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
     let image = call.context.image();
     let permission = &permissions::METADATA_OF_ALL;
     let mut visible = Vec::new();
-    if call.is_guarded() {
-        call.look_ahead(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;
+    if call.has_authorizer() {
+        call.prefetch_decisions(permission, image.topics.iter().map(|topic| (&*topic.name, 1)))
+            .await;
         for topic in image.topics.iter() {
             visible.push(call.may(permission, &topic.name).await);
         }
     }
+
     let listener = call.session.listener.clone();
     let (body, errors) = body(call, Basis { image, listener, version: call.version, visible })?;
-    let mut own = MetadataResponse::default();
-    TimeCharge::of::<MetadataRequest>(call).into_iter().for_each(|charge| charge.take(&mut own));
+
+    // An empty response receives the throttle time.
+    let mut throttled = MetadataResponse::default();
+    if let Some(charge) = TimeCharge::new::<MetadataRequest>(call) {
+        charge.apply(&mut throttled);
+    }
     let mut head = begin_frame::<MetadataRequest>(call.head())?;
     if call.version >= THROTTLE_SINCE {
-        head.i32(own.throttle_time_ms);
+        head.i32(throttled.throttle_time_ms);
     }
     let head = end_frame(head.into_buffer(), body.len());
     Ok(Outgoing { head, tail: vec![Part::Shared(body)], errors })
 }
 
+/// Returns the shared body for `basis`, and builds it if there is none.
 fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
-    // Others wait for the lock meanwhile, instead of building the same.
+    // Other callers wait for the lock meanwhile, instead of building the same body.
     let mut kept = call.context.shared_metadata.0.lock();
-    if let Some((_, body)) = kept.iter().find(|(known, _)| known.is(&basis)) {
+    if let Some((_, body)) = kept.iter().find(|(known, _)| known.matches(&basis)) {
         return Ok(body.clone());
     }
-    kept.retain(|(known, _)| known.has_image_of(&basis));
+
+    // Make room: drop the bodies of older images, and then the oldest.
+    kept.retain(|(cached, _)| cached.has_same_image(&basis));
     let surplus = kept.len().saturating_sub(KEPT_MAX - 1);
     kept.drain(..surplus);
+
     let image = &basis.image;
     let topics = image
         .topics
         .iter()
         .enumerate()
-        .filter(|(at, _)| basis.visible.get(*at).is_none_or(|is| *is))
+        .filter(|(index, _)| basis.visible.get(*index).is_none_or(|is_visible| *is_visible))
         .map(|(_, topic)| metadata::describe(call, image, topic))
         .collect();
     let mut writer = Writer::with_capacity(256);

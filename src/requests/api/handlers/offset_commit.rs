@@ -20,17 +20,25 @@ use vltava_protocol::json::decode;
 use vltava_protocol::undo::Restoring;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
+/// Checks the permissions, and has the group's coordinator commit the offsets of the partitions
+/// that pass.
+///
+/// `vltava undo` commits offsets for a topic that it restores. It needs a permission on the cluster
+/// instead of those on the topics.
 pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
     if let Err(code) = call.check(&permissions::OFFSET_COMMIT, &request.group_id).await {
         return request.refused(code);
     }
+
     let has_ids = call.version >= 10;
-    let restores = !has_ids && request.unknown_tags.get(tag::UNDO).is_some();
-    // Tools of 0.2.0 send an empty field. Without its reason, a commit could hit a namesake of the restored topic.
-    let reason = request.unknown_tags.get(tag::UNDO).filter(|json| restores && !json.is_empty());
-    if reason.is_some_and(|json| decode::<Restoring>(json).is_err()) {
+    let undo_tag = if has_ids { None } else { request.unknown_tags.get(tag::UNDO) };
+    let restores = undo_tag.is_some();
+    // Without the details of the restoration, a commit could hit another topic of the same name.
+    // Tools of release 0.2.0 send an empty field.
+    if undo_tag.is_some_and(|json| !json.is_empty() && decode::<Restoring>(json).is_err()) {
         return request.refused(ErrorCode::InvalidRequest);
     }
+
     let mut response = if restores {
         // The topic may not exist yet.
         match call.check_cluster(&permissions::UNDO_OFFSETS).await {
@@ -43,21 +51,23 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     if request.topics.is_empty() {
         return response;
     }
+
     let group_id = request.group_id.clone();
-    let otherwise = request.refused(ErrorCode::UnknownServerError);
+    let refusal = request.refused(ErrorCode::UnknownServerError);
     let is_member = request.generation_id_or_member_epoch >= 0;
-    let asked = GroupRequest::CommitOffsets { request, version: call.version };
-    let asked = if is_member { asked } else { undo::signed(&call, asked, restores) };
-    response.merge(match call.context.groups.ask(&group_id, asked).await {
+    let commit = GroupRequest::CommitOffsets { request, version: call.version };
+    let commit = if is_member { commit } else { undo::with_sender(&call, commit, restores) };
+    response.merge(match call.context.groups.ask(&group_id, commit).await {
         Ok(GroupReply::CommitOffsets(committed)) => committed,
-        Ok(_) => otherwise,
-        Err(code) => otherwise.with_code(code),
+        Ok(_) => refusal,
+        Err(code) => refusal.with_code(code),
     });
     response
 }
 
-/// Removes partitions that do not exist or may not be read, and returns their errors. The other topics get both their
-/// name and their id. `has_ids` says by which of the two the request names them.
+/// Removes from `request` the partitions that do not exist or that the caller may not read, and
+/// returns their errors. The remaining topics get both their name and their id. `has_ids` says by
+/// which of the two the request names them.
 pub(in crate::api) async fn remove_refused<R: CommitRequest>(
     call: &Call,
     request: &mut R,
@@ -69,6 +79,7 @@ pub(in crate::api) async fn remove_refused<R: CommitRequest>(
         if has_ids { image.topics.by_id(id).map(|topic| &*topic.name) } else { Some(name) }
     });
     let denied = call.denied(permission, names).await;
+
     request.remove_refused(|name, id| {
         if has_ids {
             *name = image.topics.by_id(*id).ok_or(ErrorCode::UnknownTopicId)?.name.as_ref().into();

@@ -20,47 +20,53 @@ pub(crate) async fn handle(
     mut request: OffsetDeleteRequest,
 ) -> Result<OffsetDeleteResponse, ErrorCode> {
     call.check(&permissions::OFFSET_DELETE, &request.group_id).await?;
+
     let mut refused = Vec::new();
     let image = call.context.image();
     for mut topic in std::mem::take(&mut request.topics) {
         let granted = call.check(&permissions::OFFSET_DELETE_TOPIC, &topic.name).await;
-        refused.extend(sift(&image, granted, &mut topic));
+        refused.extend(remove_refused(&image, granted, &mut topic));
         if !topic.partitions.is_empty() {
             request.topics.push(topic);
         }
     }
+
     let group_id = request.group_id.clone();
-    let asked = undo::signed(&call, GroupRequest::DeleteOffsets(request), false);
-    match call.context.groups.ask(&group_id, asked).await? {
+    let delete = undo::with_sender(&call, GroupRequest::DeleteOffsets(request), false);
+    match call.context.groups.ask(&group_id, delete).await? {
         GroupReply::DeleteOffsets(response) if response.error_code != 0 => Ok(response),
         GroupReply::DeleteOffsets(response) => Ok(merge(refused, response)),
         _ => Err(ErrorCode::UnknownServerError),
     }
 }
 
-/// Removes the partitions that do not exist or may not be changed. Returns their errors.
-fn sift(
+/// Removes from `topic` the partitions that do not exist, or all if the permission is not
+/// `granted`. Returns their errors.
+fn remove_refused(
     image: &Image,
     granted: Result<(), ErrorCode>,
     topic: &mut OffsetDeleteRequestTopic,
 ) -> Option<OffsetDeleteResponseTopic> {
-    let code = granted.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
-    let known = image.topics.by_name(&topic.name).filter(|_| granted.is_ok());
-    let gone = topic.partitions.extract_if(.., |partition| {
-        known.is_none_or(|known| known.partition(partition.partition_index).is_none())
-    });
-    let refuse = |partition_index| OffsetDeleteResponsePartition {
-        partition_index,
-        error_code: code.code(),
-        ..OffsetDeleteResponsePartition::default()
+    let (existing, code) = match granted {
+        Ok(()) => (image.topics.by_name(&topic.name), ErrorCode::UnknownTopicOrPartition),
+        Err(code) => (None, code),
     };
-    let partitions: Vec<_> = gone.map(|partition| refuse(partition.partition_index)).collect();
-    let name = topic.name.clone();
-    (!partitions.is_empty()).then(|| OffsetDeleteResponseTopic {
-        name,
-        partitions,
-        ..Default::default()
-    })
+    let partitions: Vec<_> = topic
+        .partitions
+        .extract_if(.., |partition| {
+            existing.is_none_or(|existing| existing.partition(partition.partition_index).is_none())
+        })
+        .map(|partition| OffsetDeleteResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: code.code(),
+            ..OffsetDeleteResponsePartition::default()
+        })
+        .collect();
+
+    if partitions.is_empty() {
+        return None;
+    }
+    Some(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions, ..Default::default() })
 }
 
 /// Combines the results of deleted and refused partitions, topic by topic.
@@ -69,13 +75,19 @@ fn merge(
     mut response: OffsetDeleteResponse,
 ) -> OffsetDeleteResponse {
     let deleted = std::mem::replace(&mut response.topics, refused);
-    let refused = response.topics.iter().enumerate().rev();
-    let mut places: HashMap<_, _> = refused.map(|(at, topic)| (topic.name.clone(), at)).collect();
+    // Collected in reverse, so that the first entry of a repeated name counts.
+    let mut indexes: HashMap<_, _> = response
+        .topics
+        .iter()
+        .enumerate()
+        .rev()
+        .map(|(index, topic)| (topic.name.clone(), index))
+        .collect();
     for topic in deleted {
-        match places.get(&topic.name) {
-            Some(&at) => response.topics[at].partitions.extend(topic.partitions),
+        match indexes.get(&topic.name) {
+            Some(&index) => response.topics[index].partitions.extend(topic.partitions),
             None => {
-                places.insert(topic.name.clone(), response.topics.len());
+                indexes.insert(topic.name.clone(), response.topics.len());
                 response.topics.push(topic);
             }
         }

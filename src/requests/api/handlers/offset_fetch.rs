@@ -26,8 +26,8 @@ use vltava_runtime::turns::pause_if_due;
 pub(crate) async fn handle(call: Call, mut request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
     if call.version < 8 {
-        let group = fetch(&call, single(request), require_stable).await;
-        return for_one(group);
+        let group = fetch(&call, only_group(request), require_stable).await;
+        return single_group_response(group);
     }
     let mut response = OffsetFetchResponse::default();
     dedup::keep_first(&mut request.groups, |group| group.group_id.clone());
@@ -38,7 +38,7 @@ pub(crate) async fn handle(call: Call, mut request: OffsetFetchRequest) -> Offse
 }
 
 /// The only group of a request before version 8.
-fn single(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
+fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topic = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
         name: topic.name,
         partition_indexes: topic.partition_indexes,
@@ -49,7 +49,7 @@ fn single(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
 }
 
 /// The response for one group, in the format before version 8.
-fn for_one(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+fn single_group_response(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let partition = |partition: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -70,6 +70,8 @@ fn for_one(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     }
 }
 
+/// Fetches the offsets of one group, and converts between the names and the ids of topics as the
+/// version needs.
 async fn fetch(
     call: &Call,
     mut group: OffsetFetchRequestGroup,
@@ -80,21 +82,27 @@ async fn fetch(
             ((topic.topic_id, topic.name.clone()), &mut topic.partition_indexes)
         });
     }
+
     let image = call.context.image();
     let group_id = group.group_id.clone();
     let unknown = if call.version >= 10 { name_topics(&image, &mut group) } else { Vec::new() };
     // Version 1 has no top-level error, only errors of partitions.
-    let asked = if call.version < 2 { group.topics.clone() } else { None };
+    let topics_for_error = if call.version < 2 { group.topics.clone() } else { None };
+
     let mut response = match call.check(&permissions::OFFSET_FETCH, &group_id).await {
         Ok(()) => fetch_granted(call, group, require_stable).await,
         Err(code) => refused(group_id, code),
     };
     if response.error_code != 0 {
         let code = response.error_code;
-        response.topics =
-            asked.unwrap_or_default().iter().map(|topic| with_code(topic, code)).collect();
+        response.topics = topics_for_error
+            .unwrap_or_default()
+            .iter()
+            .map(|topic| with_code(topic, code))
+            .collect();
         return response;
     }
+
     response
         .topics
         .extend(unknown.iter().map(|topic| with_code(topic, ErrorCode::UnknownTopicId.code())));
@@ -119,11 +127,12 @@ async fn fetch_granted(
         let denied = call.denied(permission, topics.iter().map(|topic| topic.name.as_str())).await;
         hidden = topics.extract_if(.., |topic| denied.contains(&topic.name)).collect();
     }
-    let all = group.topics.is_none();
+
+    let lists_all = group.topics.is_none();
     let request = GroupRequest::FetchOffsets { request: group, require_stable };
-    let asked = call.context.groups.ask(&group_id, request);
+    let asking = call.context.groups.ask(&group_id, request);
     let partition = call.context.groups.partition_for(&group_id);
-    let (reply, is_coordinator) = tokio::join!(asked, async {
+    let (reply, is_coordinator) = tokio::join!(asking, async {
         !require_stable || call.context.still_coordinates(OFFSETS_TOPIC, partition).await
     });
     let mut response = match reply {
@@ -132,8 +141,9 @@ async fn fetch_granted(
         Ok(_) => refused(group_id, ErrorCode::UnknownServerError),
         Err(code) => refused(group_id, code),
     };
+
     if response.error_code == 0 {
-        if all {
+        if lists_all {
             let names = response.topics.iter().map(|topic| topic.name.as_str());
             let denied = call.denied(permission, names).await;
             response.topics.retain(|topic| !denied.contains(&topic.name));
@@ -144,21 +154,20 @@ async fn fetch_granted(
     response
 }
 
-/// Adds the names of topics that have only an id. Removes unknown ones.
+/// Adds the names of the request's topics, which have only ids. Removes and returns the unknown
+/// topics.
 fn name_topics(
     image: &Image,
     group: &mut OffsetFetchRequestGroup,
 ) -> Vec<OffsetFetchRequestTopics> {
+    let Some(topics) = &mut group.topics else { return Vec::new() };
     let mut unknown = Vec::new();
-    if let Some(topics) = &mut group.topics {
-        for mut topic in std::mem::take(topics) {
-            match image.topics.by_id(topic.topic_id) {
-                Some(known) => {
-                    topic.name = known.name.as_ref().into();
-                    topics.push(topic);
-                }
-                None => unknown.push(topic),
-            }
+    for mut topic in std::mem::take(topics) {
+        if let Some(existing) = image.topics.by_id(topic.topic_id) {
+            topic.name = existing.name.as_ref().into();
+            topics.push(topic);
+        } else {
+            unknown.push(topic);
         }
     }
     unknown
@@ -167,7 +176,8 @@ fn name_topics(
 /// Adds the ids of topics that have only a name. Topics without an id are removed.
 fn identify_topics(image: &Image, response: &mut OffsetFetchResponseGroup) {
     for topic in response.topics.iter_mut().filter(|topic| topic.topic_id.is_zero()) {
-        topic.topic_id = image.topics.by_name(&topic.name).map_or(topic.topic_id, |known| known.id);
+        topic.topic_id =
+            image.topics.by_name(&topic.name).map_or(topic.topic_id, |existing| existing.id);
     }
     response.topics.retain(|topic| !topic.topic_id.is_zero());
 }

@@ -16,6 +16,8 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 };
 use vltava_runtime::turns::pause_if_due;
 
+/// Finds the end of the requested epoch in each partition. A follower needs one permission on the
+/// cluster, and any other caller one on each topic.
 pub(crate) async fn handle(
     call: Call,
     request: OffsetForLeaderEpochRequest,
@@ -26,6 +28,7 @@ pub(crate) async fn handle(
         let granted =
             if is_node { Ok(()) } else { call.check(&permissions::EPOCH_END, &topic.topic).await };
         let topic_id = call.context.image().topics.id(&topic.topic).unwrap_or(Uuid::ZERO);
+
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             pause_if_due().await;
@@ -52,14 +55,16 @@ pub(crate) async fn handle(
     response
 }
 
+/// Returns the last epoch up to `epoch` and its end offset. `current_epoch` is the leader epoch
+/// that the caller knows.
 async fn find(
     call: &Call,
     id: TopicIdPartition,
-    believed: LeaderEpoch,
+    current_epoch: LeaderEpoch,
     epoch: LeaderEpoch,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let replica = call.context.replica(&id)?;
-    replica.check_leader(believed)?;
+    replica.check_leader(current_epoch)?;
     let view = replica.view().await?;
     Ok(view.end_offset_for_epoch(epoch).unwrap_or((-1, -1)))
 }

@@ -1,8 +1,16 @@
 //! Produce (0), versions 3–13.
 //!
-//! The batches are checked here (`produce_check`), and passed to their partitions before the request is
-//! answered. So requests of one connection follow each other without waiting. Each partition gets its own result. v5
-//! log start offset; v8 record errors (KIP-467); v10 the current leader (KIP-951); v13 topic ids (KIP-516).
+//! The batches are checked here (`produce_check`), and passed to their partitions before anything
+//! is awaited. So the requests of one connection follow each other without waiting. Each partition
+//! gets its own result.
+//!
+//! v5 adds the log start offset; v8 record errors (KIP-467); v10 the current leader (KIP-951); v13
+//! topic ids (KIP-516).
+//!
+//! [`start`] does all that needs no waiting: for each partition [`admit`], the check of the batch,
+//! and [`send`]. The future that it returns waits for the partitions' replies. If a request is too
+//! large for one time slice, or a check has to wait, the remaining partitions are deferred, and the
+//! future first starts those ([`start_deferred`]).
 //!
 //! Better than Kafka on purpose: null records are refused with `INVALID_RECORD` instead of silence, and a leader
 //! confirms that it still leads before it refuses a sequence number, because that error is fatal for a producer.
@@ -36,6 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use smallvec::SmallVec;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
@@ -43,7 +52,7 @@ use tokio::time::Instant;
 use super::produce_access::{self, Grants};
 use super::produce_answer::ProduceAnswer;
 use super::produce_check::{self, Check};
-use super::produce_errors::{failure, note_failure, rejection, tell_leaders};
+use super::produce_errors::{failure, fill_in_leaders, note_failure, rejection};
 use crate::api::answer::{Answer, Pending};
 use crate::api::clients::Use;
 use crate::api::context::{Call, Head};
@@ -61,53 +70,73 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
     METADATA_TOPIC, Millis, NONE, TopicIdPartition, Uuid, is_internal_topic,
 };
-use vltava_protocol::wire::codec::{Reader, Text};
+use vltava_protocol::wire::codec::{EncodeError, Reader, Text};
 use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceData, TopicProduceResponse,
 };
 use vltava_protocol::wire::records::{self, BatchHeader, Rejected, Validated};
 use vltava_quotas::Kind;
-use vltava_replicas::partition::append::{Acks, Append, AppendResult, Transactional, Verified};
+use vltava_replicas::partition::append::{
+    Acks, Append, AppendResult, MIRRORED, Transactional, Verified,
+};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::device::{CHECK_EVERY, Health};
 use vltava_runtime::turns::pause_if_due;
 
-/// The state of one partition's part of the request.
-enum Started {
-    /// Not started yet, because the time slice was over or its check has to wait. Includes the outcome of the topic's
-    /// permission check.
-    Later(Box<(PartitionProduceData, Result<(), ErrorCode>, Option<Check>)>),
+/// How far the batch for one partition has come.
+enum BatchState {
+    /// Not passed on yet, because the time slice was over or the batch's check has to wait.
+    Later(Box<Deferred>),
     /// Passed to the partition, which replies when the batch is written.
     Sent {
         index: i32,
         replica: Arc<Replica>,
         answer: oneshot::Receiver<AppendResult>,
+        /// `None` if the producer is not idempotent.
         sequence: Option<Sequence>,
     },
+    /// Written to the partition with this index.
     Appended(i32, Appended),
     /// The batch was rejected, by the handler or by the partition.
     Refused(Box<PartitionProduceResponse>),
 }
 
-impl Started {
-    /// Waits for the partition's reply, and for other replicas at most until `deadline`. True if the batch is written.
+/// A batch that is passed to its partition later.
+struct Deferred {
+    data: PartitionProduceData,
+    /// The result of the permission checks for the request and the batch's topic.
+    granted: Result<(), ErrorCode>,
+    /// What the check of the batch waits for; `None` if it has not begun.
+    check: Option<Check>,
+}
+
+/// A topic that the first time slice did not reach, and the policy server's decision about it, if
+/// there is a server.
+type DeferredTopic = (TopicProduceData, Option<Result<(), ErrorCode>>);
+
+impl BatchState {
+    /// If the batch was sent, waits for the partition's reply, and for other replicas at most until
+    /// `deadline`. Returns whether the batch is written.
     ///
-    /// `is_sure` turns false when this node cannot make sure that it still leads a partition. That may take seconds, so
-    /// it is not tried again for the other partitions of the request.
-    async fn wait(&mut self, deadline: Instant, is_sure: &mut bool) -> bool {
+    /// `leadership_confirmed` turns false when this node cannot confirm that it still leads a
+    /// partition. That may take seconds, so it is not tried again for the other partitions of the
+    /// request.
+    async fn wait(&mut self, deadline: Instant, leadership_confirmed: &mut bool) -> bool {
         if let Self::Sent { index, replica, answer, sequence } = self {
-            let mut result = reply(replica, answer, deadline, sequence.is_some()).await;
+            let mut result = wait_for_reply(replica, answer, deadline, sequence.is_some()).await;
+
+            // A sequence error is fatal for the producer, and may be wrong if this node has been
+            // replaced as the leader: it then lacks the batches that the new leader has accepted.
             if let Err(error) = &result
                 && error.code == ErrorCode::OutOfOrderSequenceNumber
             {
-                *is_sure = *is_sure && replica.still_leads().await;
-                if !*is_sure {
-                    // A replaced leader lacks the batches that the new leader has accepted, so its sequence error may
-                    // be wrong.
+                *leadership_confirmed = *leadership_confirmed && replica.still_leads().await;
+                if !*leadership_confirmed {
                     result = Err(ErrorCode::NotLeaderOrFollower.into());
                 }
             }
+
             *self = match result {
                 Ok(appended) => Self::Appended(*index, appended),
                 Err(error) => Self::Refused(Box::new(failure(*index, replica, error))),
@@ -117,46 +146,54 @@ impl Started {
     }
 }
 
-/// Waits for the reply of a partition. Its disk may hang, and then the actor cannot even refuse.
-async fn reply(
+/// Waits for the reply of a partition to an append.
+///
+/// If the partition's disk hangs, its actor cannot even refuse the batch. So the wait is
+/// interrupted at intervals to look at the disk.
+async fn wait_for_reply(
     replica: &Replica,
     answer: &mut oneshot::Receiver<AppendResult>,
     deadline: Instant,
     is_idempotent: bool,
 ) -> AppendResult {
+    // A reply that is there already needs no timer.
     match answer.try_recv() {
         Ok(result) => return result,
         Err(TryRecvError::Closed) => return Err(ErrorCode::NotLeaderOrFollower.into()),
         Err(TryRecvError::Empty) => {}
     }
+
     loop {
         // No timeout for a partition with a single replica: it either responds in time, or waits for free disk space.
-        let deadline = Some(deadline).filter(|_| !replica.is_alone());
-        let next = Instant::now() + CHECK_EVERY;
-        if let Some(answered) =
-            deadline::until(deadline.map_or(next, |at| at.min(next)), &mut *answer).await
-        {
-            return answered.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
+        let deadline = if replica.is_alone() { None } else { Some(deadline) };
+        let next_check = Instant::now() + CHECK_EVERY;
+        let wake_at = deadline.map_or(next_check, |deadline| deadline.min(next_check));
+        if let Some(reply) = deadline::until(wake_at, &mut *answer).await {
+            return reply.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
+
         let device = replica.device();
-        let is_hung = replica.device().health() == Health::Hung;
+        let is_hung = device.health() == Health::Hung;
         if is_hung && !replica.leads() {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
-        // The batch may still be written. An idempotent producer repeats it without harm.
-        if (device.is_stalled() && (is_idempotent || is_hung))
-            || deadline.is_some_and(|at| at <= next)
-        {
+
+        // The batch may still be written. An idempotent producer repeats it without harm, so it is
+        // told as soon as the disk stalls. Any other producer waits until the disk counts as hung.
+        let gives_up_on_disk = device.is_stalled() && (is_idempotent || is_hung);
+        let is_past_deadline = deadline.is_some_and(|deadline| deadline <= next_check);
+        if gives_up_on_disk || is_past_deadline {
             return Err(ErrorCode::RequestTimedOut.into());
         }
     }
 }
 
-struct StartedTopic {
-    /// The topic name in the request; none if the request names topics by id.
+/// The batches for one topic of the request.
+struct TopicBatches {
+    /// The topic name in the request; empty if the request names topics by id.
     name: Text,
     topic_id: Uuid,
-    partitions: SmallVec<[Started; 1]>,
+    partitions: SmallVec<[BatchState; 1]>,
 }
 
 /// The parameters that apply to all partitions of the request.
@@ -166,129 +203,176 @@ struct Terms<'a> {
     acks: i16,
     /// The transactional id, if a batch is in a transaction.
     transactional_id: Option<&'a Arc<str>>,
-    /// The result of the checks on the whole request; an error applies to all partitions.
+    /// The result of the checks so far, of the whole request and of the topic. An error applies to
+    /// all their partitions.
     granted: Result<(), ErrorCode>,
     /// Whether this broker has caught up with the schema registry since the request came.
     has_latest_schemas: bool,
 }
 
+/// Starts a Produce request. Its batches are passed on before this returns, unless a policy server
+/// must be asked first.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let bytes = reader.remaining();
     let request: ProduceRequest = decode(&call, reader)?;
     // Charged before the next request is read, so that requests in a row cannot all exceed the quota.
     let throttle_ms = call.charge(Kind::Produce, bytes as f64);
+
     if call.context.policy.is_some() {
-        let then = move |call, request, grants: &Grants| {
-            start(call, request, (bytes, throttle_ms), Some(grants))
-        };
-        return Ok(produce_access::when_granted(call, request, then));
+        return Ok(produce_access::when_granted(
+            call,
+            request,
+            move |call, request, grants: &Grants| {
+                start(call, request, bytes, throttle_ms, Some(grants))
+            },
+        ));
     }
-    Ok(start(call, request, (bytes, throttle_ms), None))
+    Ok(start(call, request, bytes, throttle_ms, None))
 }
 
-/// Passes the batches to their partitions. Without `grants` the ACLs decide, which never have to wait.
+/// Passes the batches to their partitions, and returns the future that waits for their replies and
+/// builds the response.
+///
+/// `bytes` is the size of the request's body, and `throttle_ms` the throttle time for these bytes.
+/// `grants` are the decisions of a policy server. Without them the ACLs decide, which never have to
+/// wait.
 fn start(
     call: Call,
     mut request: ProduceRequest,
-    (bytes, throttle_ms): (usize, Millis),
+    bytes: usize,
+    throttle_ms: Millis,
     grants: Option<&Grants>,
 ) -> Pending {
     let image = call.context.image.load();
     let acks = request.acks;
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
-    let id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
-    let mut granted = produce_access::check_transaction(&call, id.as_deref(), &request, grants);
+
+    let transactional_id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
+    let mut granted =
+        produce_access::check_transaction(&call, transactional_id.as_deref(), &request, grants);
     if call.context.quotas.is_stopped(call.quota_client()) {
-        // As for a full disk: producers retry.
+        // The quotas stop this client for now. It gets the error of a full disk, after which
+        // producers retry.
         granted = granted.and(Err(ErrorCode::KafkaStorageError));
     }
-    let terms = Terms { acks, transactional_id: id.as_ref(), granted, has_latest_schemas: false };
+    let terms = Terms {
+        acks,
+        transactional_id: transactional_id.as_ref(),
+        granted,
+        has_latest_schemas: false,
+    };
+
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
-    let mut topics = SmallVec::<[StartedTopic; 1]>::new();
+    let mut topics = SmallVec::<[TopicBatches; 1]>::new();
     let mut slice = TimeSlice::default();
-    let mut late = Vec::new();
-    for (at, topic) in request.topic_data.iter_mut().enumerate() {
-        let granted = grants.map(|grants| grants.topics[at]);
+    let mut deferred_topics = Vec::new();
+    for (index, topic) in request.topic_data.iter_mut().enumerate() {
+        let topic_grant = grants.map(|grants| grants.topics[index]);
         if slice.is_over() {
-            late.push((std::mem::take(topic), granted))
+            deferred_topics.push((std::mem::take(topic), topic_grant));
         } else {
-            topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice))
+            topics.push(start_topic(&call, &image, terms, topic_grant, topic, &mut slice));
         }
     }
+
+    // A large or a diskless request frees its frame as soon as its batches are written or uploaded.
+    // The topic names borrow from the frame, and would keep it in memory.
     if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
-        // The topic names borrow from the request frame, and would keep it in memory after the write or the upload.
         for topic in topics.iter_mut() {
             topic.name = Text::from(topic.name.as_str());
         }
     }
+
     let is_long = slice.is_over();
     if is_long {
-        // The next request must not overtake this one.
+        // Some batches are deferred, and the connection's next request must not overtake them.
         call.session.is_long.store(true, Ordering::Relaxed);
     }
+
     Box::pin(async move {
         if is_long {
-            let transactional_id = id.as_ref();
-            let terms = Terms { acks, transactional_id, granted, has_latest_schemas: false };
-            start_late(&call, terms, &mut topics, late).await;
+            let terms = Terms {
+                acks,
+                transactional_id: transactional_id.as_ref(),
+                granted,
+                has_latest_schemas: false,
+            };
+            start_deferred(&call, terms, &mut topics, deferred_topics).await;
             call.session.is_long.store(false, Ordering::Relaxed);
         }
+
         let all_appended = wait_for_all(&call, &mut topics, deadline, is_long).await;
         if acks == 0 {
             // There is no response with `acks=0`. An error can only be reported by closing the connection.
             return if all_appended { Answer::Nothing } else { Answer::Close };
         }
+
         let throttle_ms = throttle_ms.max(call.charge_time());
         let throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
         if all_appended {
-            success(call.head(), &topics, throttle_time_ms)
+            encode_success(call.head(), &topics, throttle_time_ms)
         } else {
-            let mut response = response(topics, throttle_time_ms);
-            tell_leaders(&call, &mut response);
+            let mut response = response_with_errors(topics, throttle_time_ms);
+            fill_in_leaders(&call, &mut response);
             frame::<ProduceRequest>(call.head(), &response)
         }
     })
 }
 
-/// Waits for the replies of all partitions. True if every batch is written.
+/// Waits for the replies of all partitions, and returns whether every batch is written. A request
+/// that `is_long` yields its thread at intervals.
 async fn wait_for_all(
     call: &Call,
-    topics: &mut [StartedTopic],
+    topics: &mut [TopicBatches],
     deadline: Instant,
     is_long: bool,
 ) -> bool {
     let mut all_appended = true;
-    let mut is_sure = true;
-    for StartedTopic { name, topic_id, partitions } in topics {
-        for started in partitions.iter_mut() {
+    let mut leadership_confirmed = true;
+    for TopicBatches { name, topic_id, partitions } in topics {
+        for batch in partitions.iter_mut() {
             if is_long {
                 pause_if_due().await;
             }
-            let sent = if let Started::Sent { sequence, .. } = started { *sequence } else { None };
-            all_appended &= started.wait(deadline, &mut is_sure).await;
-            if let Started::Refused(response) = started {
-                note_failure(call, (name.as_str(), *topic_id), sent, response);
-            } else if let Started::Appended(index, _) = started {
-                refused_batches::settle(call, (name.as_str(), *topic_id, *index), sent);
+            let sequence =
+                if let BatchState::Sent { sequence, .. } = batch { *sequence } else { None };
+            all_appended &= batch.wait(deadline, &mut leadership_confirmed).await;
+
+            // Keep track of refusals, so that no later batch of the producer overtakes a refused
+            // one.
+            match batch {
+                BatchState::Refused(response) => {
+                    note_failure(call, name.as_str(), *topic_id, sequence, response)
+                }
+                BatchState::Appended(index, _) => {
+                    refused_batches::settle(call, (name.as_str(), *topic_id, *index), sequence)
+                }
+                BatchState::Later(_) | BatchState::Sent { .. } => {}
             }
         }
     }
+
     if is_long {
         pause_if_due().await;
     }
     all_appended
 }
 
+/// Checks the permission for one topic, and starts its batches until `slice` is over. The remaining
+/// batches are deferred.
+///
+/// `policy_grant` is the policy server's decision about the topic. Without one, the ACLs are
+/// checked here.
 fn start_topic(
     call: &Call,
     image: &Image,
     mut terms: Terms<'_>,
-    granted: Option<Result<(), ErrorCode>>,
+    policy_grant: Option<Result<(), ErrorCode>>,
     topic: &mut TopicProduceData,
     slice: &mut TimeSlice,
-) -> StartedTopic {
+) -> TopicBatches {
     let by_id = call.version >= 13;
     let (name, topic_id) = if by_id {
         (image.topics.name(topic.topic_id).map_or("", |name| name), topic.topic_id)
@@ -296,88 +380,113 @@ fn start_topic(
         let name = topic.name.as_str();
         (name, image.topics.id(name).unwrap_or(Uuid::ZERO))
     };
-    let named = !name.is_empty() || !by_id;
-    if let Some(granted) = granted {
-        terms.granted = terms.granted.and(granted);
-    } else if named
-        && call.may_all(&permissions::PRODUCE, name, topic.partition_data.len()).known()
-            != Some(true)
-    {
+
+    // An unknown id has no name to check. Its batches are refused later, because there is no
+    // replica.
+    let has_name = !name.is_empty() || !by_id;
+    if let Some(policy_grant) = policy_grant {
+        terms.granted = terms.granted.and(policy_grant);
+    } else if has_name && !acls_allow_write(call, name, topic.partition_data.len()) {
         terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
     } else {
         terms.granted = terms.granted.and_then(|()| call.check_schemas_write(name));
     }
-    let mut partitions: SmallVec<[Started; 1]> = SmallVec::new();
+
+    let mut partitions: SmallVec<[BatchState; 1]> = SmallVec::new();
     for data in topic.partition_data.iter_mut() {
         partitions.push(if slice.ends() {
-            Started::Later(Box::new((std::mem::take(data), terms.granted, None)))
+            BatchState::Later(Box::new(Deferred {
+                data: std::mem::take(data),
+                granted: terms.granted,
+                check: None,
+            }))
         } else {
             start_partition(call, name, topic_id, terms, data, None)
         });
-        if matches!(partitions.last(), Some(Started::Later(_))) {
+        // Once a batch is deferred, all later ones are too, so that they keep their order.
+        if matches!(partitions.last(), Some(BatchState::Later(_))) {
             slice.cut();
         }
     }
-    StartedTopic { name: std::mem::take(&mut topic.name), topic_id, partitions }
+    TopicBatches { name: std::mem::take(&mut topic.name), topic_id, partitions }
 }
 
-/// Starts the appends of the partitions that did not fit into the first time slice, one slice after the other.
-async fn start_late(
+/// Whether the ACLs let the caller write to `topic`, for which the request has so many `batches`. A
+/// decision that is not known at once counts as a denial.
+fn acls_allow_write(call: &Call, topic: &str, batches: usize) -> bool {
+    call.may_with_references(&permissions::PRODUCE, topic, batches).known() == Some(true)
+}
+
+/// Starts all deferred batches in the request's order, and yields the thread at intervals.
+/// `deferred_topics` are added to `topics` first.
+async fn start_deferred(
     call: &Call,
     terms: Terms<'_>,
-    topics: &mut SmallVec<[StartedTopic; 1]>,
-    late: Vec<(TopicProduceData, Option<Result<(), ErrorCode>>)>,
+    topics: &mut SmallVec<[TopicBatches; 1]>,
+    deferred_topics: Vec<DeferredTopic>,
 ) {
-    let mut over = TimeSlice::default();
-    over.cut();
-    for (mut topic, granted) in late {
+    // With a slice that is over, `start_topic` only checks the permission, and defers all batches.
+    let mut spent_slice = TimeSlice::default();
+    spent_slice.cut();
+    for (mut topic, policy_grant) in deferred_topics {
         pause_if_due().await;
-        // The name borrows from the request frame.
+        // The name borrows from the request frame, and would keep it in memory.
         topic.name = Text::from(topic.name.as_str());
-        topics.push(start_topic(
-            call,
-            &call.context.image.load(),
-            terms,
-            granted,
-            &mut topic,
-            &mut over,
-        ));
+        let image = call.context.image.load();
+        topics.push(start_topic(call, &image, terms, policy_grant, &mut topic, &mut spent_slice));
     }
+
     let mut supplier = Supplier::default();
-    for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
+    for TopicBatches { name, topic_id, partitions } in topics.iter_mut() {
         let image = call.context.image.load_full();
         let name = if call.version >= 13 {
             image.topics.name(*topic_id).map_or("", |name| name)
         } else {
             name.as_str()
         };
-        for started in partitions.iter_mut() {
-            while let Started::Later(later) = started {
-                let (data, granted, check) = &mut **later;
-                let (supplied, check) = match check.take() {
-                    Some(Check::Lacks(lack)) => {
-                        (supplier.supply(&call.context, Some(lack)).await, None)
-                    }
-                    Some(Check::Heavy(replica)) => {
-                        let records = data.records.clone().unwrap_or_default();
-                        let is_latest = supplier.has_caught_up();
-                        (
-                            Ok(()),
-                            Some(produce_check::aside(call, replica, records, is_latest).await),
-                        )
-                    }
-                    other => (Ok(()), other),
+        for batch in partitions.iter_mut() {
+            // A batch may be deferred several times: for a heavy check, and for each schema that is
+            // missing.
+            while let BatchState::Later(deferred) = batch {
+                let check = resume_check(call, deferred, &mut supplier).await;
+                let terms = Terms {
+                    granted: deferred.granted,
+                    has_latest_schemas: supplier.has_caught_up(),
+                    ..terms
                 };
-                let granted = granted.and(supplied);
-                let has_latest_schemas = supplier.has_caught_up();
-                let terms = Terms { granted, has_latest_schemas, ..terms };
-                *started = start_partition(call, name, *topic_id, terms, data, check);
+                *batch = start_partition(call, name, *topic_id, terms, &mut deferred.data, check);
                 pause_if_due().await;
             }
         }
     }
 }
 
+/// Does what the check of a deferred batch waits for, and returns its new state; `None` if it must
+/// begin again. If the schema registry cannot be read, that error goes into `deferred.granted`.
+async fn resume_check(
+    call: &Call,
+    deferred: &mut Deferred,
+    supplier: &mut Supplier,
+) -> Option<Check> {
+    match deferred.check.take() {
+        Some(Check::Lacks(lack)) => {
+            let supplied = supplier.supply(&call.context, Some(lack)).await;
+            deferred.granted = deferred.granted.and(supplied);
+            None
+        }
+        Some(Check::Heavy(replica)) => {
+            let records = deferred.data.records.clone().unwrap_or_default();
+            Some(
+                produce_check::on_other_thread(call, replica, records, supplier.has_caught_up())
+                    .await,
+            )
+        }
+        other => other,
+    }
+}
+
+/// Checks the batch in `data`, and passes it to its partition, defers it, or refuses it. `check` is
+/// the result of the check of its records, if that was made elsewhere.
 fn start_partition(
     call: &Call,
     name: &str,
@@ -385,38 +494,66 @@ fn start_partition(
     terms: Terms<'_>,
     data: &mut PartitionProduceData,
     check: Option<Check>,
-) -> Started {
-    let started = admit(call, name, topic_id, terms, data).and_then(|replica| {
-        let context = &call.context;
-        let records = data.records.clone().unwrap_or_default();
-        let bytes = records.len();
-        match check.unwrap_or_else(|| {
-            produce_check::here(context, &replica, records, terms.has_latest_schemas)
-        }) {
-            Check::Done(Ok(checked)) => {
-                send(call, replica, terms, checked).inspect(|_| data.records = None)
-            }
-            Check::Done(Err(rejected)) => {
-                produce_check::count_refusal(context, &replica, bytes, &rejected);
-                Err((None, rejected))
-            }
-            open => Ok(Started::Later(Box::new((std::mem::take(data), Ok(()), Some(open))))),
+) -> BatchState {
+    match try_start_partition(call, name, topic_id, terms, data, check) {
+        Ok(batch) => batch,
+        Err((replica, rejected)) => {
+            let place = (name, topic_id, data.index);
+            refused_batches::note(call, place, Sequence::in_request(data), rejected.code);
+            BatchState::Refused(Box::new(rejection(data.index, replica.as_deref(), rejected)))
         }
-    });
-    started.unwrap_or_else(|(replica, rejected)| {
-        let place = (name, topic_id, data.index);
-        refused_batches::note(call, place, Sequence::in_request(data), rejected.code);
-        Started::Refused(Box::new(rejection(data.index, replica.as_deref(), rejected)))
-    })
+    }
 }
 
+/// Like [`start_partition`], with a refusal as its error. The batch is then still in `data`.
+fn try_start_partition(
+    call: &Call,
+    name: &str,
+    topic_id: Uuid,
+    terms: Terms<'_>,
+    data: &mut PartitionProduceData,
+    check: Option<Check>,
+) -> Result<BatchState, Refused> {
+    let replica = admit(call, name, topic_id, terms, data)?;
+
+    let context = &call.context;
+    let records = data.records.clone().unwrap_or_default();
+    let bytes = records.len();
+    let check = check.unwrap_or_else(|| {
+        produce_check::on_this_thread(context, &replica, records, terms.has_latest_schemas)
+    });
+
+    match check {
+        Check::Done(Ok(checked)) => {
+            let sent = send(call, replica, terms, checked)?;
+            data.records = None;
+            Ok(sent)
+        }
+        Check::Done(Err(rejected)) => {
+            produce_check::count_refusal(context, &replica, bytes, &rejected);
+            Err((None, rejected))
+        }
+        Check::Lacks(_) | Check::Heavy(_) => {
+            let deferred =
+                Deferred { data: std::mem::take(data), granted: Ok(()), check: Some(check) };
+            Ok(BatchState::Later(Box::new(deferred)))
+        }
+    }
+}
+
+/// Why a batch is refused, and the replica from which the response may take the current leader.
 type Refused = (Option<Arc<Replica>>, Rejected);
 
 fn refused(replica: Option<&Arc<Replica>>, code: ErrorCode) -> Refused {
     (replica.cloned(), produce_check::rejected(code))
 }
 
-/// Runs all produce checks except record validation, and returns the partition's replica.
+fn refused_with_message(code: ErrorCode, message: String) -> Refused {
+    (None, Rejected { message, ..produce_check::rejected(code) })
+}
+
+/// Makes the cheap checks of a batch, which do not read its records, and returns the partition's
+/// replica. The order of the checks decides which error a client gets: see the top of this file.
 fn admit(
     call: &Call,
     name: &str,
@@ -425,19 +562,20 @@ fn admit(
     data: &PartitionProduceData,
 ) -> Result<Arc<Replica>, Refused> {
     terms.granted.map_err(|code| refused(None, code))?;
-    let unknown = if call.version >= 13 {
-        ErrorCode::UnknownTopicId
-    } else {
-        ErrorCode::UnknownTopicOrPartition
-    };
+
     let id = TopicIdPartition { topic_id, partition: data.index };
     let replica = call.context.replica(&id).map_err(|code| match code {
-        ErrorCode::UnknownTopicOrPartition if name.is_empty() => refused(None, unknown),
+        // The name is empty if the request has an id that this node does not know.
+        ErrorCode::UnknownTopicOrPartition if name.is_empty() => {
+            refused(None, if call.version >= 13 { ErrorCode::UnknownTopicId } else { code })
+        }
         ErrorCode::UnknownTopicOrPartition if terms.transactional_id.is_some() => {
             refused(None, lost_topics::refusal(call, name, data.index))
         }
         code => refused(None, code),
     })?;
+
+    // Is the request itself valid?
     let records = data.records.as_deref().unwrap_or_default();
     records::check_request(records, call.version).map_err(|rejected| (None, rejected))?;
     if !matches!(terms.acks, -1..=1) {
@@ -446,16 +584,15 @@ fn admit(
     if is_internal_topic(name) || name == METADATA_TOPIC {
         return Err(refused(None, ErrorCode::InvalidTopicException));
     }
+
+    // Does the partition take records now?
     replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
     if replica.settings().is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes")
     {
-        let (_, rejected) = refused(None, ErrorCode::PolicyViolation);
-        let message = vltava_replicas::partition::append::MIRRORED.to_owned();
-        return Err((None, Rejected { message, ..rejected }));
+        return Err(refused_with_message(ErrorCode::PolicyViolation, MIRRORED.to_owned()));
     }
     if let Some(message) = call.context.tenants.refusal(&replica, records) {
-        let (_, rejected) = refused(None, ErrorCode::KafkaStorageError);
-        return Err((None, Rejected { message, ..rejected }));
+        return Err(refused_with_message(ErrorCode::KafkaStorageError, message));
     }
     if terms.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
@@ -466,54 +603,62 @@ fn admit(
     Ok(replica)
 }
 
-/// Passes a checked batch to its partition.
+/// Passes a checked batch to its partition: into its inbox, or for a diskless topic into the next
+/// shared object.
 fn send(
     call: &Call,
     replica: Arc<Replica>,
     terms: Terms<'_>,
     checked: Validated,
-) -> Result<Started, Refused> {
+) -> Result<BatchState, Refused> {
     let bytes = checked.bytes.len();
     let count = checked.header.records_count;
     if checked.is_converted {
         replica.traffic().converted(count);
     }
+
     let (reply, answer) = oneshot::channel();
     let mut append = Append::from_client(checked.bytes, reply);
     if terms.acks != -1 {
         append.acks = Acks::Leader;
     }
+
     let index = replica.id.partition;
-    let sequence = Sequence::of(&checked.header);
+    let sequence = Sequence::from_header(&checked.header);
     let place = (replica.name.topic.as_str(), replica.id.topic_id, index);
-    // Without a response there is no retry.
+    // With `acks=0` there is no response and so no retry, and a batch must not be refused for
+    // overtaking.
     append.may_overtake = terms.acks != 0
         && !vltava_runtime::faults::is_planted("disaster-batch-overtakes")
         && sequence.is_some_and(|batch| refused_batches::may_overtake(call, place, batch));
+
     if let Some(id) = terms.transactional_id
         && checked.header.is_transactional()
     {
-        verify(call, id, &replica, &checked.header, &mut append);
+        attach_verification(call, id, &replica, &checked.header, &mut append);
     }
-    let sent = match replica.is_diskless().then(|| call.context.partitions.diskless()) {
-        None => replica.append(append),
-        Some(Some(diskless)) => {
-            replica.append_by_reference(diskless, checked.header, append).inspect(|()| {
-                call.session.collected.fetch_add(bytes, Ordering::Relaxed);
-            })
-        }
-        Some(None) => Err(ErrorCode::KafkaStorageError),
+
+    let sent = if !replica.is_diskless() {
+        replica.append(append)
+    } else if let Some(diskless) = call.context.partitions.diskless() {
+        replica.append_by_reference(diskless, checked.header, append).inspect(|()| {
+            call.session.collected.fetch_add(bytes, Ordering::Relaxed);
+        })
+    } else {
+        Err(ErrorCode::KafkaStorageError)
     };
     sent.map_err(|code| refused(Some(&replica), code))?;
+
     replica.traffic().records_in(bytes, count);
-    call.uses(replica.id.topic_id, Use::Writes);
-    Ok(Started::Sent { index, replica, answer, sequence })
+    call.note_use(replica.id.topic_id, Use::Writes);
+    Ok(BatchState::Sent { index, replica, answer, sequence })
 }
 
-/// Builds the callback with which the partition verifies a new transaction with its coordinator (KIP-890).
-fn verify(
+/// Adds to `append` the callback with which the partition verifies a new transaction with its
+/// coordinator (KIP-890).
+fn attach_verification(
     call: &Call,
-    id: &Arc<str>,
+    transactional_id: &Arc<str>,
     replica: &Replica,
     header: &BatchHeader,
     append: &mut Append,
@@ -523,9 +668,12 @@ fn verify(
     if !enabled {
         append.verification_guard = VerificationGuard::Waived;
     }
+    // Since version 12 the coordinator must be asked even without verification, because that adds
+    // the partition.
     if !header.has_producer_id() || (!enabled && !supports.add_partition()) {
         return;
     }
+
     let beginning = Beginning {
         producer_id: header.producer_id,
         producer_epoch: header.producer_epoch,
@@ -533,62 +681,85 @@ fn verify(
         supports_epoch_bump: supports.add_partition(),
     };
     let context = call.context.clone();
-    let id = id.clone();
-    let name = (replica.name.clone(), replica.id.topic_id);
+    let transactional_id = transactional_id.clone();
+    let partition = (replica.name.clone(), replica.id.topic_id);
     let verify = Box::new(move |ended_by| -> Verified {
         Box::pin(async move {
-            add_or_verify_with_retries(&context, &id, &beginning, name, supports, ended_by).await
+            add_or_verify_with_retries(
+                &context,
+                &transactional_id,
+                &beginning,
+                partition,
+                supports,
+                ended_by,
+            )
+            .await
         })
     });
     append.transaction = Some(Box::new(Transactional { beginning, verify }));
 }
 
-/// The response if all partitions were written: only offsets.
-fn success(head: Head, topics: &[StartedTopic], throttle_time_ms: i32) -> Answer {
-    let encode = || {
-        let mut answer = ProduceAnswer::begin(head, topics.len())?;
-        for StartedTopic { name, topic_id, partitions } in topics.iter() {
-            answer.topic(name, *topic_id, partitions.len())?;
-            for partition in partitions.iter() {
-                if let Started::Appended(index, appended) = partition {
-                    answer.partition(*index, appended);
-                }
-            }
-            answer.end_topic();
-        }
-        Ok(answer.end(throttle_time_ms))
-    };
-    framed::<ProduceRequest>(head, encode())
+/// Encodes the response if all batches were written. It has only offsets, and is written by hand
+/// for speed.
+fn encode_success(head: Head, topics: &[TopicBatches], throttle_time_ms: i32) -> Answer {
+    framed::<ProduceRequest>(head, write_offsets(head, topics, throttle_time_ms))
 }
 
-/// The response if a partition has failed.
-fn response(topics: SmallVec<[StartedTopic; 1]>, throttle_time_ms: i32) -> ProduceResponse {
-    let partition = |started| match started {
-        Started::Appended(index, appended) => PartitionProduceResponse {
+fn write_offsets(
+    head: Head,
+    topics: &[TopicBatches],
+    throttle_time_ms: i32,
+) -> Result<BytesMut, EncodeError> {
+    let mut answer = ProduceAnswer::begin(head, topics.len())?;
+    for TopicBatches { name, topic_id, partitions } in topics {
+        answer.topic(name, *topic_id, partitions.len())?;
+        for batch in partitions {
+            if let BatchState::Appended(index, appended) = batch {
+                answer.partition(*index, appended);
+            }
+        }
+        answer.end_topic();
+    }
+    Ok(answer.end(throttle_time_ms))
+}
+
+/// The response if a batch has failed.
+fn response_with_errors(
+    topics: SmallVec<[TopicBatches; 1]>,
+    throttle_time_ms: i32,
+) -> ProduceResponse {
+    let responses = topics
+        .into_iter()
+        .map(|TopicBatches { name, topic_id, partitions }| TopicProduceResponse {
+            name,
+            topic_id,
+            partition_responses: partitions.into_iter().map(partition_response).collect(),
+            ..Default::default()
+        })
+        .collect();
+    ProduceResponse { responses, throttle_time_ms, ..Default::default() }
+}
+
+fn partition_response(batch: BatchState) -> PartitionProduceResponse {
+    match batch {
+        BatchState::Appended(index, appended) => PartitionProduceResponse {
             index,
             base_offset: appended.base_offset,
             log_append_time_ms: appended.append_time,
             log_start_offset: appended.log_start_offset,
             ..Default::default()
         },
-        Started::Refused(response) => *response,
-        // `Sent` does not occur once all partitions have replied.
-        Started::Sent { index, replica, .. } => {
+        BatchState::Refused(response) => *response,
+        // The next two states do not occur once all partitions have replied.
+        BatchState::Sent { index, replica, .. } => {
             failure(index, &replica, ErrorCode::NotLeaderOrFollower.into())
         }
-        Started::Later(later) => {
-            let (_, rejected) = refused(None, ErrorCode::NotLeaderOrFollower);
-            rejection(later.0.index, None, rejected)
-        }
-    };
-    let topic = |StartedTopic { name, topic_id, partitions }| TopicProduceResponse {
-        name,
-        topic_id,
-        partition_responses: partitions.into_iter().map(partition).collect(),
-        ..Default::default()
-    };
-    let responses = topics.into_iter().map(topic).collect();
-    ProduceResponse { responses, throttle_time_ms, ..Default::default() }
+        BatchState::Later(deferred) => rejection(
+            deferred.data.index,
+            None,
+            produce_check::rejected(ErrorCode::NotLeaderOrFollower),
+        ),
+    }
 }
 
 #[cfg(test)]
@@ -606,9 +777,9 @@ mod tests {
             let (reply, answer) = oneshot::channel();
             reply.send(Err(ErrorCode::OutOfOrderSequenceNumber.into())).unwrap();
             let mut started =
-                Started::Sent { index, replica: replica.clone(), answer, sequence: None };
+                BatchState::Sent { index, replica: replica.clone(), answer, sequence: None };
             assert!(!started.wait(begun, &mut is_sure).await);
-            let Started::Refused(response) = started else {
+            let BatchState::Refused(response) = started else {
                 panic!("the partition has refused it")
             };
             assert_eq!(response.error_code, ErrorCode::NotLeaderOrFollower.code());

@@ -1,7 +1,9 @@
-//! The permissions of a Produce request: for its transaction, and for everything where a policy server decides.
+//! The permissions of a Produce request: for its transaction, and, if a policy server decides, for
+//! its topics too.
 //!
-//! All are known before the first batch is passed on. So a request that gets no answer has written nothing, and the
-//! producer's retry makes no duplicates.
+//! With a policy server, all decisions are known before the first batch is passed on. So a request
+//! for which the server does not answer has written nothing, and the producer's retry makes no
+//! duplicates.
 
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
@@ -36,11 +38,13 @@ pub(super) fn when_granted(
         reason = "the next request waits only for the outer future"
     )]
     let mut starting = Box::pin(async move {
-        let grants = grants(&call, &request).await;
+        let grants = check_all(&call, &request).await;
         call.session.is_long.store(false, Ordering::Relaxed);
         start(call, request, &grants)
     });
-    // The connection polls it again with its own waker.
+
+    // Poll once, to find out whether the decisions are cached. If not, the connection polls again
+    // with its own waker.
     if let Poll::Ready(started) = starting.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         return started;
     }
@@ -57,13 +61,16 @@ fn transactional(request: &ProduceRequest) -> impl Iterator<Item = BatchHeader> 
     })
 }
 
-async fn grants(call: &Call, request: &ProduceRequest) -> Grants {
+/// Asks for every permission that `request` needs.
+async fn check_all(call: &Call, request: &ProduceRequest) -> Grants {
     let mut grants = Grants { transaction: false, topics: SmallVec::new() };
     if let Some(id) = request.transactional_id.as_deref()
         && transactional(request).next().is_some()
     {
         grants.transaction = call.may(&PRODUCE_TRANSACTION, id).await;
     }
+
+    // Each topic's name and its number of batches; `None` for an unknown id.
     let image = call.context.image();
     let topics = request.topic_data.iter().map(|topic| {
         let name = match call.version {
@@ -73,43 +80,48 @@ async fn grants(call: &Call, request: &ProduceRequest) -> Grants {
         Some((name, topic.partition_data.len()))
     });
     if request.topic_data.len() > 1 {
-        call.look_ahead(&PRODUCE, topics.clone().flatten()).await;
+        call.prefetch_decisions(&PRODUCE, topics.clone().flatten()).await;
     }
+
     for topic in topics {
         grants.topics.push(match topic {
-            Some((name, count)) if call.may_all(&PRODUCE, name, count).await => {
+            Some((name, count)) if call.may_with_references(&PRODUCE, name, count).await => {
                 call.check_schemas_topic(&PRODUCE_SCHEMAS, name).await
             }
             Some(_) => Err(PRODUCE.error),
-            // Refused now: the topic may appear while the request waits, and nobody has asked about it.
+            // Refused at once: the topic may appear while the request waits, and its permission was
+            // not checked.
             None => Err(ErrorCode::UnknownTopicId),
         });
     }
     grants
 }
 
-/// Checks the permission for the transaction of the batches, if any, and that they have one producer. Invalid batches
-/// are refused later.
+/// If the request has transactional batches, checks the permission for the transactional `id`, and
+/// that all these batches are from one producer. Batches whose header cannot be read are skipped
+/// here, and refused later.
 pub(super) fn check_transaction(
     call: &Call,
     id: Option<&str>,
     request: &ProduceRequest,
     grants: Option<&Grants>,
 ) -> Result<(), ErrorCode> {
-    let mut any = false;
-    let mut producer = None;
+    let mut is_authorized = false;
+    let mut first_producer = None;
     for header in transactional(request) {
-        if !any {
-            let ask = &PRODUCE_TRANSACTION;
-            let id = id.ok_or(ask.error)?;
-            if !grants.map_or_else(|| call.may(ask, id).known() == Some(true), |it| it.transaction)
-            {
-                return Err(ask.error);
+        if !is_authorized {
+            let id = id.ok_or(PRODUCE_TRANSACTION.error)?;
+            is_authorized = match grants {
+                Some(grants) => grants.transaction,
+                None => call.may(&PRODUCE_TRANSACTION, id).known() == Some(true),
+            };
+            if !is_authorized {
+                return Err(PRODUCE_TRANSACTION.error);
             }
-            any = true;
         }
-        let this = (header.producer_id, header.producer_epoch);
-        if header.has_producer_id() && *producer.get_or_insert(this) != this {
+
+        let producer = (header.producer_id, header.producer_epoch);
+        if header.has_producer_id() && *first_producer.get_or_insert(producer) != producer {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
     }

@@ -31,6 +31,7 @@ impl ProduceAnswer {
         Ok(answer)
     }
 
+    /// Begins a topic with so many `partitions`.
     pub(in crate::api) fn topic(
         &mut self,
         name: &Text,
@@ -54,14 +55,18 @@ impl ProduceAnswer {
         row[6..14].copy_from_slice(&appended.base_offset.to_be_bytes());
         row[14..22].copy_from_slice(&appended.append_time.to_be_bytes());
         row[22..30].copy_from_slice(&appended.log_start_offset.to_be_bytes());
+
+        // Version 5 adds the log start, and version 8 the record errors and the message.
         let length = match self.version {
             ..5 => 22,
             5..8 => 30,
             _ if self.flexible => {
+                // An empty compact array, then null and no tags, which are both 0.
                 row[30] = 1;
                 33
             }
             _ => {
+                // An array of length 0, then a string of length −1 for null.
                 row[34..].copy_from_slice(&[0xff, 0xff]);
                 36
             }

@@ -10,10 +10,13 @@ use vltava_protocol::wire::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceResponse,
 };
-use vltava_protocol::wire::records::{self, Rejected};
+use vltava_protocol::wire::records::Rejected;
 use vltava_replicas::partition::replica::Replica;
 
+/// The result for a batch that its partition has refused with `error`.
 pub(super) fn failure(index: i32, replica: &Replica, error: ApiError) -> PartitionProduceResponse {
+    // With a message, this error means that the log has refused a gap in the sequence numbers for
+    // good.
     let is_gap = error.code == ErrorCode::UnknownProducerId && error.message.is_some();
     PartitionProduceResponse {
         index,
@@ -27,11 +30,14 @@ pub(super) fn failure(index: i32, replica: &Replica, error: ApiError) -> Partiti
     }
 }
 
-/// Records that a partition has refused a batch. An unknown producer gets an error that every client retries with the
-/// same sequence numbers: some end at `UNKNOWN_PRODUCER_ID`, and others number their batches anew.
+/// Records that a partition has refused a batch, and may change the error in `response`.
+///
+/// An unknown producer gets an error that every client retries with the same sequence numbers.
+/// After `UNKNOWN_PRODUCER_ID` some clients give up, and others number their batches anew.
 pub(super) fn note_failure(
     call: &Call,
-    (name, id): (&str, TopicId),
+    name: &str,
+    id: TopicId,
     batch: Option<Sequence>,
     response: &mut PartitionProduceResponse,
 ) {
@@ -40,6 +46,7 @@ pub(super) fn note_failure(
     let is_final = code == ErrorCode::UnknownProducerId && response.error_message.is_some();
     let code = if is_final { ErrorCode::OutOfOrderSequenceNumber } else { code };
     refused_batches::note(call, (name, id, response.index), batch, code);
+
     if code == ErrorCode::UnknownProducerId {
         let text = "The partition does not know this producer. Retry, earliest batch first.";
         response.error_code = ErrorCode::NotEnoughReplicas.code();
@@ -47,22 +54,23 @@ pub(super) fn note_failure(
     }
 }
 
+/// The result for a batch that the handler has refused before it reached its partition.
 pub(super) fn rejection(
     index: i32,
     replica: Option<&Replica>,
     rejected: Rejected,
 ) -> PartitionProduceResponse {
     let error_message = rejected.client_message().map(str::to_owned);
-    let told = |error: records::RecordError| BatchIndexAndErrorMessage {
+    let record_errors = rejected.record_errors.into_iter().map(|error| BatchIndexAndErrorMessage {
         batch_index: error.batch_index,
         batch_index_error_message: Some(error.message),
         ..Default::default()
-    };
+    });
     PartitionProduceResponse {
         index,
         error_code: rejected.code.code(),
         error_message,
-        record_errors: rejected.record_errors.into_iter().map(told).collect(),
+        record_errors: record_errors.collect(),
         base_offset: -1,
         current_leader: current_leader(rejected.code, replica),
         ..Default::default()
@@ -85,8 +93,9 @@ fn current_leader(code: ErrorCode, replica: Option<&Replica>) -> LeaderIdAndEpoc
     }
 }
 
-/// Adds the addresses of the current leaders, since version 10.
-pub(super) fn tell_leaders(call: &Call, response: &mut ProduceResponse) {
+/// Adds the current leaders and their addresses to `response`. Before version 10, removes the
+/// leaders instead.
+pub(super) fn fill_in_leaders(call: &Call, response: &mut ProduceResponse) {
     if call.version >= 10 {
         add_registered_leaders(&call.context.image.load(), response);
         response.node_endpoints = node_endpoints(call, response);
@@ -105,15 +114,17 @@ fn add_registered_leaders(image: &Image, response: &mut ProduceResponse) {
             let leader = &mut partition.current_leader;
             if partition.error_code == ErrorCode::NotLeaderOrFollower.code()
                 && leader.leader_epoch == NONE
-                && let Some(known) = image.topics.partition_by_id(topic.topic_id, partition.index)
+                && let Some(registration) =
+                    image.topics.partition_by_id(topic.topic_id, partition.index)
             {
-                leader.leader_id = known.leader;
-                leader.leader_epoch = known.leader_epoch;
+                leader.leader_id = registration.leader;
+                leader.leader_epoch = registration.leader_epoch;
             }
         }
     }
 }
 
+/// The addresses of the leaders that `response` names.
 fn node_endpoints(call: &Call, response: &ProduceResponse) -> Vec<NodeEndpoint> {
     let mut leaders: Vec<i32> = response
         .responses
@@ -124,10 +135,13 @@ fn node_endpoints(call: &Call, response: &ProduceResponse) -> Vec<NodeEndpoint> 
         .collect();
     leaders.sort_unstable();
     leaders.dedup();
+
     let image = call.context.image.load();
-    let endpoint = |node_id| {
-        let (host, port, rack) = call.way_to(&image, node_id)?;
-        Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
-    };
-    leaders.into_iter().filter_map(endpoint).collect()
+    leaders
+        .into_iter()
+        .filter_map(|node_id| {
+            let (host, port, rack) = call.broker_address(&image, node_id)?;
+            Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+        })
+        .collect()
 }

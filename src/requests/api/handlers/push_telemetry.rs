@@ -22,6 +22,7 @@ pub(crate) async fn handle(
     if [Uuid::ZERO, Uuid::ONE].contains(&instance) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let push = Push {
         instance,
         subscription_id: request.subscription_id,

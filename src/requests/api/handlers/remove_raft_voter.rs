@@ -25,11 +25,16 @@ pub(crate) async fn handle(
         error_message,
         ..Default::default()
     };
-    change_voters(&call, &request, asked(&call, &request).await?, answer).await
+    let change = check_request(&call, &request).await?;
+    change_voters(&call, &request, change, answer).await
 }
 
-async fn asked(call: &Call, request: &RemoveRaftVoterRequest) -> Result<VoterChange, ApiError> {
-    call.check_whole(&permissions::REMOVE_RAFT_VOTER).await?;
+/// Checks the caller's permission and the request, and returns the change that it asks for.
+async fn check_request(
+    call: &Call,
+    request: &RemoveRaftVoterRequest,
+) -> Result<VoterChange, ApiError> {
+    call.check_cluster_with_message(&permissions::REMOVE_RAFT_VOTER).await?;
     check_cluster_id(&call.context, request.cluster_id.as_deref())?;
     if request.voter_id < 0 || request.voter_directory_id.is_zero() {
         let why = "The voter to remove needs a node id and a directory id";

@@ -44,9 +44,10 @@ pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> 
         ..Default::default()
     };
     let answer = frame::<SaslHandshakeRequest>(call.head(), &response);
+
     // A failed handshake closes the connection, unless it needs no SASL or is still authenticated.
-    let ends = begun.is_err() && !authentication.is_open(Instant::now());
-    Ok(Box::pin(std::future::ready(if ends { last(answer) } else { answer })))
+    let closes = begun.is_err() && !authentication.is_open(Instant::now());
+    Ok(Box::pin(std::future::ready(if closes { last(answer) } else { answer })))
 }
 
 /// Handles SaslAuthenticate, which carries one message of the selected mechanism.
@@ -54,37 +55,39 @@ pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusa
     let request: SaslAuthenticateRequest = decode(&call, reader)?;
     Ok(Box::pin(async move {
         let step = step(&call.context, &call.session, &request.auth_bytes).await;
-        let head = call.head();
-        let refused = |code: ErrorCode, message: String| {
-            let response = SaslAuthenticateResponse {
-                error_code: code.code(),
-                error_message: Some(message),
-                ..Default::default()
-            };
-            frame::<SaslAuthenticateRequest>(head, &response)
-        };
         let (message, session_ms) = match step {
             Ok(Progress::Continue(message)) => (message, 0),
             Ok(Progress::Done { message, session_ms }) => (message, session_ms),
+            // Without an answer, the client tries again with the same credentials.
             Ok(Progress::Failed(failure)) if failure.is_temporary => return Answer::Close,
             Ok(Progress::Failed(failure)) => {
                 tokio::time::sleep(failure_delay(&call.session)).await;
-                return last(refused(ErrorCode::SaslAuthenticationFailed, failure.told));
+                return last(refused(&call, ErrorCode::SaslAuthenticationFailed, failure.told));
             }
             Err(code) => {
                 let why = "SaslAuthenticate request received after successful authentication";
-                let answer = refused(code, why.to_owned());
-                let ends = !call.session.authentication.is_open(Instant::now());
-                return if ends { last(answer) } else { answer };
+                let answer = refused(&call, code, why.to_owned());
+                let closes = !call.session.authentication.is_open(Instant::now());
+                return if closes { last(answer) } else { answer };
             }
         };
+
         let response = SaslAuthenticateResponse {
             auth_bytes: message.into(),
             session_lifetime_ms: session_ms,
             ..Default::default()
         };
-        frame::<SaslAuthenticateRequest>(head, &response)
+        frame::<SaslAuthenticateRequest>(call.head(), &response)
     }))
+}
+
+fn refused(call: &Call, code: ErrorCode, message: String) -> Answer {
+    let response = SaslAuthenticateResponse {
+        error_code: code.code(),
+        error_message: Some(message),
+        ..Default::default()
+    };
+    frame::<SaslAuthenticateRequest>(call.head(), &response)
 }
 
 /// Handles a bare SASL frame (after SaslHandshake v0). An error can only be reported by closing the connection.
@@ -111,18 +114,20 @@ pub(in crate::api) fn bare(
             }
         }
     });
+
     let key = ApiKey::SaslAuthenticate;
-    let is_controllers = session.is_controllers();
-    let slot = ApiSlot::new(key.code(), key.name(), is_controllers);
+    let slot = ApiSlot::new(key.code(), key.name(), session.is_on_controller_listener());
     Ok(Measured::new(answer, slot, began, None))
 }
 
+/// Passes a message of the client to its login, and reports the outcome if the login ends with it.
 async fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Progress, ErrorCode> {
     if let Some(wait) = session.authentication.key_wait(message) {
         Box::pin(wait.finish()).await;
     }
     let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
     let (mechanism, progress) = session.authentication.step(message, &users).await?;
+
     let principal = session.authentication.with_groups();
     let outcome = match &progress {
         Progress::Continue(_) => return Ok(progress),

@@ -34,7 +34,7 @@ const AT_ONCE: usize = 64;
 
 /// The acknowledgements for one partition.
 #[derive(Debug)]
-pub(in crate::api) struct Named {
+pub(in crate::api) struct PartitionAcks {
     pub(in crate::api) id: TopicIdPartition,
     pub(in crate::api) batches: Vec<AcknowledgementBatch>,
 }
@@ -53,8 +53,8 @@ impl Applied {
 
     /// The error's text. As in Kafka, errors that clients can foresee have none.
     pub(in crate::api) fn message(&self) -> Option<String> {
-        let told = self.error.filter(|error| *error == ErrorCode::InvalidRecordState)?;
-        Some(told.message().to_owned())
+        (self.error == Some(ErrorCode::InvalidRecordState))
+            .then(|| ErrorCode::InvalidRecordState.message().to_owned())
     }
 }
 
@@ -66,25 +66,28 @@ pub(in crate::api) async fn handle(
     let id = request.member_id;
     let member = share_access::member(&call, &permissions::SHARE_ACKNOWLEDGE, group, id).await?;
     let epoch = request.share_session_epoch;
-    call.context.share_sessions.of(&member).acknowledge(&member, epoch)?;
-    let named: Vec<_> = request.topics.into_iter().flat_map(named).collect();
-    let partitions = named.iter().map(|named| named.id);
-    let topics = Topics::of(&call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions).await;
-    let applied = apply(&call, &member, &topics, request.is_renew_ack, named).await;
+    call.context.share_sessions.lock_shard(&member).acknowledge(&member, epoch)?;
+
+    let acks: Vec<_> = request.topics.into_iter().flat_map(partition_acks).collect();
+    let partitions = acks.iter().map(|acks| acks.id);
+    let topics = Topics::authorize(&call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions).await;
+    let applied = apply(&call, &member, &topics, request.is_renew_ack, acks).await;
+
     if epoch == FINAL_EPOCH {
         share_end::end(&call.context, &member);
     }
     Ok(respond(&call, &member, &applied))
 }
 
-fn named(topic: AcknowledgeTopic) -> impl Iterator<Item = Named> {
+fn partition_acks(topic: AcknowledgeTopic) -> impl Iterator<Item = PartitionAcks> {
     let topic_id = topic.topic_id;
-    topic.partitions.into_iter().map(move |partition| Named {
+    topic.partitions.into_iter().map(move |partition| PartitionAcks {
         id: TopicIdPartition { topic_id, partition: partition.partition_index },
         batches: partition.acknowledgement_batches.into_iter().map(Into::into).collect(),
     })
 }
 
+/// Builds the response from the results of the partitions, which are sorted by topic.
 fn respond(call: &Call, member: &Member, applied: &[Applied]) -> ShareAcknowledgeResponse {
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     let mut leaders = share_answer::Leaders::default();
@@ -93,7 +96,7 @@ fn respond(call: &Call, member: &Member, applied: &[Applied]) -> ShareAcknowledg
             partition_index: applied.id.partition,
             error_code: applied.code(),
             error_message: applied.message(),
-            current_leader: leader(leaders.of(call, applied.id, applied.error)),
+            current_leader: leader(leaders.add(call, applied.id, applied.error)),
             ..Default::default()
         };
         match responses.last_mut().filter(|topic| topic.topic_id == applied.id.topic_id) {
@@ -105,6 +108,7 @@ fn respond(call: &Call, member: &Member, applied: &[Applied]) -> ShareAcknowledg
             }),
         }
     }
+
     ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: share_access::settings(call, member)
             .record_lock_duration_ms
@@ -127,58 +131,61 @@ fn endpoint(node: share_fetch::NodeEndpoint) -> NodeEndpoint {
 }
 
 /// Applies acknowledgements, and waits until they are persisted. The results are sorted by topic.
+/// `is_renewal` tells that the request may renew locks.
 pub(in crate::api) async fn apply(
     call: &Call,
     member: &Member,
     topics: &Topics,
     is_renewal: bool,
-    mut named: Vec<Named>,
+    mut acks: Vec<PartitionAcks>,
 ) -> Vec<Applied> {
-    named.sort_by_key(|named| named.id);
-    let mut applied = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let each = some.iter().map(async |named| {
-            let error = apply_one(call, member, topics, is_renewal, named).await.err();
-            Applied { id: named.id, error }
+    acks.sort_by_key(|acks| acks.id);
+    let mut applied = Vec::with_capacity(acks.len());
+    for chunk in acks.chunks(AT_ONCE) {
+        let results = chunk.iter().map(async |acks| {
+            let error = apply_one(call, member, topics, is_renewal, acks).await.err();
+            Applied { id: acks.id, error }
         });
-        applied.append(&mut together(each).await);
+        applied.append(&mut together(results).await);
     }
     applied
 }
 
+/// Checks the acknowledgements for one partition, in Kafka's order, and applies them.
 async fn apply_one(
     call: &Call,
     member: &Member,
     topics: &Topics,
     is_renewal: bool,
-    named: &Named,
+    acks: &PartitionAcks,
 ) -> Result<(), ErrorCode> {
-    if !topics.is_known(named.id.topic_id) {
+    if !topics.is_known(acks.id.topic_id) {
         return Err(ErrorCode::UnknownTopicId);
     }
     let type_max = if call.version >= 2 { RENEW } else { REJECT };
-    if !are_valid_batches(&named.batches, type_max, is_renewal) {
+    if !are_valid_batches(&acks.batches, type_max, is_renewal) {
         return Err(ErrorCode::InvalidRequest);
     }
-    topics.check(call, named.id)?;
-    if named.batches.is_empty() {
+    topics.check(call, acks.id)?;
+
+    if acks.batches.is_empty() {
         return Ok(());
     }
     let share = call
         .context
         .share_partitions
-        .get(&member.group, named.id)
+        .get(&member.group, acks.id)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    share.acknowledge(&member.id, &named.batches).await
+    share.acknowledge(&member.id, &acks.batches).await
 }
 
 /// Whether the acknowledgement batches of a partition are valid: in order, each with one type or with a type for each
 /// record.
 fn are_valid_batches(batches: &[AcknowledgementBatch], type_max: i8, is_renewal: bool) -> bool {
-    let mut end_before = -1;
+    let mut previous_last = -1;
     batches.iter().all(|batch| {
-        let is_in_order = end_before <= batch.first && batch.first <= batch.last;
-        end_before = batch.last;
+        let is_in_order = previous_last <= batch.first && batch.first <= batch.last;
+        previous_last = batch.last;
         let has_types = match batch.types.len() {
             0 => false,
             1 => true,

@@ -31,8 +31,9 @@ pub(in crate::api) struct Frame {
 pub(in crate::api) struct Leaders(Vec<NodeId>);
 
 impl Leaders {
-    /// The current leader of a partition that was refused with `error`, if asking another leader may help.
-    pub(in crate::api) fn of(
+    /// Returns the current leader of a partition that was refused with `error`, if asking another
+    /// leader may help, and remembers it for [`Self::endpoints`].
+    pub(in crate::api) fn add(
         &mut self,
         call: &Call,
         id: TopicIdPartition,
@@ -43,6 +44,7 @@ impl Leaders {
         if !is_elsewhere {
             return LeaderIdAndEpoch::default();
         }
+
         let image = call.context.image.load();
         let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
             return LeaderIdAndEpoch { leader_id: NONE, leader_epoch: NONE, ..Default::default() };
@@ -58,17 +60,21 @@ impl Leaders {
     /// The endpoints of these leaders.
     pub(in crate::api) fn endpoints(&self, call: &Call) -> Vec<NodeEndpoint> {
         let image = call.context.image.load();
-        let endpoint = |&node_id: &NodeId| {
-            let (host, port, rack) = call.way_to(&image, node_id)?;
-            Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
-        };
-        self.0.iter().filter_map(endpoint).collect()
+        self.0
+            .iter()
+            .filter_map(|&node_id| {
+                let (host, port, rack) = call.broker_address(&image, node_id)?;
+                Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+            })
+            .collect()
     }
 }
 
 /// One partition of the response, with its records as byte ranges in files.
 type Row = (PartitionData, Vec<RecordsSlice>);
 
+/// Encodes the response, with a row for each partition that was read (`taken`) or acknowledged
+/// (`applied`).
 pub(in crate::api) async fn build(
     call: &Call,
     frame: Frame,
@@ -82,7 +88,7 @@ pub(in crate::api) async fn build(
         let data = PartitionData {
             partition_index: taken.id.partition,
             error_code: taken.error.map_or(0, ErrorCode::code),
-            current_leader: leaders.of(call, taken.id, taken.error),
+            current_leader: leaders.add(call, taken.id, taken.error),
             acquired_records: taken.acquired,
             ..Default::default()
         };
@@ -91,6 +97,7 @@ pub(in crate::api) async fn build(
             .or_default()
             .insert(taken.id.partition, (data, taken.slices.into_inner()));
     }
+
     for applied in applied {
         let partition = applied.id.partition;
         let rows = topics.entry(applied.id.topic_id).or_default();
@@ -100,6 +107,7 @@ pub(in crate::api) async fn build(
         data.acknowledge_error_code = applied.code();
         data.acknowledge_error_message = applied.message();
     }
+
     match encode(call.head(), frame, topics, &leaders.endpoints(call)).await {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
@@ -109,6 +117,7 @@ pub(in crate::api) async fn build(
     }
 }
 
+/// Writes the frame. `nodes` are the endpoints of the leaders that the response refers to.
 async fn encode(
     head: Head,
     frame: Frame,
@@ -118,42 +127,53 @@ async fn encode(
     let mut rope = Rope::begin::<ShareFetchRequest>(head, [])?;
     let version = head.version;
     rope.writer.i32(frame.throttle_time_ms);
-    rope.writer.i16(0);
-    None::<String>.write(&mut rope.writer, version)?;
+    rope.writer.i16(0); // error code
+    None::<String>.write(&mut rope.writer, version)?; // error message
     rope.writer.i32(frame.lock_timeout_ms);
+
     rope.count(topics.len());
     for (id, rows) in topics {
         rope.writer.put(id.as_bytes());
         rope.count(rows.len());
-        for row in rows.into_values() {
+        for (data, slices) in rows.into_values() {
             pause_if_due().await;
-            partition(&mut rope, row)?;
+            write_partition(&mut rope, data, slices)?;
         }
         rope.no_tags();
     }
+
     rope.count(nodes.len());
-    nodes.iter().try_for_each(|node| node.write(&mut rope.writer, version))?;
+    for node in nodes {
+        node.write(&mut rope.writer, version)?;
+    }
     rope.no_tags();
     Ok(rope.finish())
 }
 
 /// Encodes a partition without records, then inserts the records.
-fn partition(rope: &mut Rope, (mut data, mut slices): Row) -> Result<(), EncodeError> {
+fn write_partition(
+    rope: &mut Rope,
+    mut data: PartitionData,
+    mut slices: Vec<RecordsSlice>,
+) -> Result<(), EncodeError> {
     // Loaded before the length is written, so that a read error becomes the partition's error.
     if let Err(error) = rope.load(&mut slices) {
         tracing::error!(partition = data.partition_index, %error, "records cannot be read");
         data.error_code = ErrorCode::KafkaStorageError.code();
         data.acquired_records.clear();
     }
+
     let acquired = std::mem::take(&mut data.acquired_records);
     data.write(&mut rope.writer, rope.version)?;
     // The encoding ends with three bytes: empty records, empty acquired records, no tags.
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - 3);
+
     rope.records(slices);
     rope.count(acquired.len());
-    let version = rope.version;
-    acquired.iter().try_for_each(|range| range.write(&mut rope.writer, version))?;
+    for range in &acquired {
+        range.write(&mut rope.writer, rope.version)?;
+    }
     rope.no_tags();
     Ok(())
 }

@@ -23,9 +23,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::fetch;
-use super::share_acknowledge::{self, Named};
+use super::share_acknowledge::{self, PartitionAcks};
 use super::share_answer::{self, Frame};
-use super::share_read::{self, Acquirer, Order, Taken};
+use super::share_read::{self, Acquirer, FetchOptions, Taken};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
 use crate::api::share_access::{self, Topics};
@@ -54,43 +54,45 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     }))
 }
 
+/// Does the steps above. An error is one of the whole request.
 async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, ErrorCode> {
     let group = request.group_id.take();
     let id = request.member_id.take();
     let member = share_access::member(call, &permissions::SHARE_FETCH, group, id).await?;
     check_renewal(&request)?;
+
     let limits = limits(call, &request);
     let is_renewal = request.is_renew_ack;
-    let is_strict = request.share_acquire_mode;
-    let (named, acknowledged) = split(request);
+    let acquire_mode = request.share_acquire_mode;
+    let (session_request, acknowledged) = split(request);
     pause_if_due().await;
-    let mut plan = begin(call, &member, named, limits.max_wait).await?;
-    let known = plan.partitions.iter().copied();
-    let topics = Topics::of(
-        call,
-        &permissions::SHARE_FETCH_TOPIC,
-        known.chain(acknowledged.iter().map(|named| named.id)),
-    )
-    .await;
+    let mut plan = begin(call, &member, session_request, limits.max_wait).await?;
+
+    let partitions = plan.partitions.iter().copied().chain(acknowledged.iter().map(|acks| acks.id));
+    let topics = Topics::authorize(call, &permissions::SHARE_FETCH_TOPIC, partitions).await;
     let applied = share_acknowledge::apply(call, &member, &topics, is_renewal, acknowledged).await;
+
     let settings = share_access::settings(call, &member);
     let mut frame =
         Frame { throttle_time_ms: 0, lock_timeout_ms: settings.record_lock_duration_ms.value };
     let mut taken = Vec::new();
-    if let Some(throttle_ms) = fetch::owed(call) {
+    if let Some(throttle_ms) = fetch::throttle_if_over_quota(call) {
         frame.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
     } else if !is_renewal {
-        let is_strict = match is_strict {
+        // Mode 0 acquires whole batches, and mode 1 keeps to the limit of records.
+        let is_strict = match acquire_mode {
             0 => false,
             1 => true,
             _ => return Err(ErrorCode::UnknownServerError),
         };
-        let order = Order { is_strict, read_committed: settings.is_read_committed, ..limits };
-        taken = acquire(call, &member, &mut plan, topics, &order).await;
-        fetch::charge(call, taken.iter().map(Taken::bytes).sum());
+        let options =
+            FetchOptions { is_strict, read_committed: settings.is_read_committed, ..limits };
+        taken = acquire(call, &member, &mut plan, topics, &options).await;
+        fetch::charge_quotas(call, taken.iter().map(Taken::bytes).sum());
         pause_if_due().await;
-        taken = told(call, &member, &plan, taken)?;
+        taken = keep_included(call, &member, &plan, taken)?;
     }
+
     if plan.is_last() {
         share_end::end(&call.context, &member);
     }
@@ -103,24 +105,29 @@ async fn acquire(
     member: &Member,
     plan: &mut Plan,
     mut topics: Topics,
-    order: &Order,
+    options: &FetchOptions,
 ) -> Vec<Taken> {
     let sessions = &call.context.share_sessions;
-    let deadline = Instant::now() + order.max_wait;
+    let deadline = Instant::now() + options.max_wait;
     loop {
-        let known = plan.partitions.len();
-        let news = sessions.of(member).extend(member, plan);
-        if plan.partitions.len() > known {
-            topics =
-                Topics::of(call, &permissions::SHARE_FETCH_TOPIC, plan.partitions.iter().copied())
-                    .await;
+        let count_before = plan.partitions.len();
+        let news = sessions.lock_shard(member).extend(member, plan);
+        if plan.partitions.len() > count_before {
+            topics = Topics::authorize(
+                call,
+                &permissions::SHARE_FETCH_TOPIC,
+                plan.partitions.iter().copied(),
+            )
+            .await;
         }
-        let is_awaited = || sessions.of(member).is_awaited(member, plan, &call.session.alive);
-        let asker = Acquirer { member, topics: &topics, is_awaited: &is_awaited };
-        if let Some(taken) =
-            share_read::take(call, &asker, &plan.partitions, (order, deadline), news.as_deref())
-                .await
-        {
+
+        let is_awaited =
+            || sessions.lock_shard(member).is_awaited(member, plan, &call.session.alive);
+        let acquirer = Acquirer { member, topics: &topics, is_awaited: &is_awaited };
+        let taken =
+            share_read::take(call, &acquirer, &plan.partitions, options, deadline, news.as_deref())
+                .await;
+        if let Some(taken) = taken {
             return taken;
         }
     }
@@ -141,7 +148,7 @@ fn subscribe(
     share.is_done_up_to(view.high_watermark()).then_some(subscription)
 }
 
-/// A request that renews locks acquires nothing.
+/// Checks that a request that renews locks acquires nothing.
 fn check_renewal(request: &ShareFetchRequest) -> Result<(), ErrorCode> {
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     if request.is_renew_ack && limits != [0; 4] {
@@ -151,7 +158,7 @@ fn check_renewal(request: &ShareFetchRequest) -> Result<(), ErrorCode> {
 }
 
 /// Splits a request into its session fields and its acknowledgements. Nothing else is kept while it waits.
-fn split(request: ShareFetchRequest) -> (Request, Vec<Named>) {
+fn split(request: ShareFetchRequest) -> (Request, Vec<PartitionAcks>) {
     let mut named = Vec::new();
     let mut acknowledged = Vec::new();
     for topic in request.topics {
@@ -162,10 +169,11 @@ fn split(request: ShareFetchRequest) -> (Request, Vec<Named>) {
             if !partition.acknowledgement_batches.is_empty() {
                 let batches =
                     partition.acknowledgement_batches.into_iter().map(Into::into).collect();
-                acknowledged.push(Named { id, batches });
+                acknowledged.push(PartitionAcks { id, batches });
             }
         }
     }
+
     let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| {
         let topic_id = topic.topic_id;
         topic.partitions.into_iter().map(move |partition| TopicIdPartition { topic_id, partition })
@@ -190,7 +198,7 @@ async fn begin(
     let sessions_max = call.context.config.load().group_share_max_share_sessions();
     let sessions_max = usize::try_from(sessions_max).unwrap_or(0);
     let begun = {
-        let mut sessions = call.context.share_sessions.of(member);
+        let mut sessions = call.context.share_sessions.lock_shard(member);
         sessions.fetch(member, request, &call.session.alive, sessions_max)
     };
     if begun == Err(ErrorCode::ShareSessionLimitReached) {
@@ -199,30 +207,37 @@ async fn begin(
     begun
 }
 
-/// The partitions that the response includes.
-fn told(
+/// Records the results in the session, lets its idle partitions sleep, and returns the results that
+/// the response includes.
+fn keep_included(
     call: &Call,
     member: &Member,
     plan: &Plan,
     taken: Vec<Taken>,
 ) -> Result<Vec<Taken>, ErrorCode> {
     let outcomes: Vec<Outcome> = taken.iter().map(Taken::outcome).collect();
-    let mut sessions = call.context.share_sessions.of(member);
+    let mut sessions = call.context.share_sessions.lock_shard(member);
     let included = sessions.finish(member, plan, &outcomes)?;
     sessions.let_sleep(member, plan, |id, news, slot| subscribe(call, member, id, news, slot));
-    let told = taken.into_iter().zip(included).filter(|(_, included)| *included);
-    Ok(told.map(|(taken, _)| taken).collect())
+    Ok(taken
+        .into_iter()
+        .zip(included)
+        .filter(|(_, included)| *included)
+        .map(|(taken, _)| taken)
+        .collect())
 }
 
-fn limits(call: &Call, request: &ShareFetchRequest) -> Order {
+/// The limits of a request. Its mode and its isolation level are filled in later.
+fn limits(call: &Call, request: &ShareFetchRequest) -> FetchOptions {
     let config = call.context.config.load();
     let size = |value: i32| usize::try_from(value).unwrap_or(0);
-    // One response never exceeds the bytes of one quota window, or the client would be muted for minutes.
+    // One response never exceeds the bytes of one quota window, or the client would be muted for
+    // minutes.
     let burst = call.context.quotas.burst(Kind::Fetch, call.quota_client());
     let max_bytes = size(request.max_bytes)
         .min(size(config.fetch_max_bytes()))
         .min(burst.map_or(usize::MAX, |burst| burst as usize));
-    Order {
+    FetchOptions {
         max_bytes,
         min_bytes: size(request.min_bytes).min(max_bytes),
         max_wait: fetch::max_wait(request.max_wait_ms, &config),

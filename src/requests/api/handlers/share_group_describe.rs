@@ -30,6 +30,7 @@ pub(crate) async fn handle(
         };
         response.groups.push(described);
     }
+
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
             group.authorized_operations =
@@ -41,8 +42,8 @@ pub(crate) async fn handle(
 
 async fn describe(call: &Call, group_id: &str) -> Result<DescribedGroup, ErrorCode> {
     check_group(call, call.serves_share_groups(), &permissions::SHARE_DESCRIBE, group_id).await?;
-    let asked = ShareRequest::Describe { group_id: group_id.into() };
-    match ask(&call.context, group_id, asked).await? {
+    let request = ShareRequest::Describe { group_id: group_id.into() };
+    match ask(&call.context, group_id, request).await? {
         ShareReply::Describe(group) => Ok(group),
         _ => Err(ErrorCode::UnknownServerError),
     }

@@ -17,8 +17,7 @@ use vltava_groups::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::text::in_brackets;
 use vltava_protocol::wire::messages::initialize_share_group_state::{
-    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, InitializeStateResult,
-    PartitionResult,
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
 };
 use vltava_protocol::wire::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
@@ -33,15 +32,14 @@ pub(crate) async fn handle(
         // As in Kafka, only errors that come from the group itself have a message.
         return ShareGroupHeartbeatResponse { error_message: None, ..refused(code) };
     }
+
     let group_id = request.group_id.clone();
     let heartbeat = ShareHeartbeat { context: request_context(&call), request };
-    let asked = ShareRequest::Heartbeat(Box::new(heartbeat));
-    match ask(&call.context, &group_id, asked).await {
-        Ok(ShareReply::Heartbeat { response, initialize: asked }) => {
-            if let Some(request) = asked {
+    match ask(&call.context, &group_id, ShareRequest::Heartbeat(Box::new(heartbeat))).await {
+        Ok(ShareReply::Heartbeat { response, initialize: to_initialize }) => {
+            if let Some(request) = to_initialize {
                 let context = call.context.clone();
-                let begin = async move { initialize(&context, request, Unit::Topic).await };
-                task::spawn(begin);
+                task::spawn(async move { initialize(&context, request, Unit::Topic).await });
             }
             response
         }
@@ -94,12 +92,17 @@ pub(in crate::api) async fn initialize(
     unit: Unit,
 ) -> InitializeShareGroupStateResponse {
     let group_id = request.group_id.clone();
-    let epochs = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let epoch = epochs.map(|partition| partition.state_epoch).next().unwrap_or_default();
+    // All partitions of a request have the same epoch.
+    let first_partition = request.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let epoch = first_partition.map_or(0, |partition| partition.state_epoch);
     let response = context.share_persister.initialize(request).await;
+
     let mut outcome = outcome(epoch, &response, unit);
     if !outcome.refused.is_empty() {
-        let refused = outcome.refused.iter().map(|(id, all)| format!("{id}:{}", in_brackets(all)));
+        let refused = outcome
+            .refused
+            .iter()
+            .map(|(id, partitions)| format!("{id}:{}", in_brackets(partitions)));
         tracing::info!(
             group = group_id,
             refused = %in_brackets(refused),
@@ -107,8 +110,9 @@ pub(in crate::api) async fn initialize(
         );
         outcome.fenced_by = fenced_by(context, &group_id, &response).await;
     }
-    let told = ShareRequest::Initialized { group_id: group_id.clone(), outcome };
-    if let Err(code) = ask(context, &group_id, told).await {
+
+    let initialized = ShareRequest::Initialized { group_id: group_id.clone(), outcome };
+    if let Err(code) = ask(context, &group_id, initialized).await {
         // Harmless: the group's next coordinator repeats the initialization.
         tracing::debug!(
             group = group_id,
@@ -119,6 +123,7 @@ pub(in crate::api) async fn initialize(
     response
 }
 
+/// Sorts the partitions of `response` into those that are initialized and those that are refused.
 fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit) -> Outcome {
     let mut outcome = Outcome { epoch, ..Outcome::default() };
     for topic in &response.results {
@@ -132,25 +137,37 @@ fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit)
     outcome
 }
 
-/// The highest state epoch among the partitions that fenced a request because its epoch was too low.
+/// If partitions have refused the request because its state epoch was too low, returns the highest
+/// of their epochs.
 async fn fenced_by(
     context: &Context,
     group_id: &str,
     response: &InitializeShareGroupStateResponse,
 ) -> Option<i32> {
-    let is_fenced = |one: &&PartitionResult| one.error_code == ErrorCode::FencedStateEpoch.code();
-    let fenced = |topic: &InitializeStateResult| {
-        let partitions = topic.partitions.iter().filter(is_fenced).map(|one| one.partition);
-        (topic.topic_id, partitions.collect::<Vec<_>>())
-    };
-    let mut topics: Vec<_> = response.results.iter().map(fenced).collect();
-    topics.retain(|(_, partitions)| !partitions.is_empty());
+    let mut topics = Vec::new();
+    for topic in &response.results {
+        let fenced: Vec<_> = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.error_code == ErrorCode::FencedStateEpoch.code())
+            .map(|partition| partition.partition)
+            .collect();
+        if !fenced.is_empty() {
+            topics.push((topic.topic_id, fenced));
+        }
+    }
     if topics.is_empty() {
         return None;
     }
-    let states = context.share_persister.summary(summary_request(group_id, topics)).await;
-    let states = states.results.iter().flat_map(|topic| &topic.partitions);
-    states.filter(|state| state.error_code == 0).map(|state| state.state_epoch).max()
+
+    let summary = context.share_persister.summary(summary_request(group_id, topics)).await;
+    summary
+        .results
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .filter(|state| state.error_code == 0)
+        .map(|state| state.state_epoch)
+        .max()
 }
 
 fn refused(code: ErrorCode) -> ShareGroupHeartbeatResponse {
@@ -164,6 +181,9 @@ fn refused(code: ErrorCode) -> ShareGroupHeartbeatResponse {
 mod tests {
     use super::*;
     use vltava_protocol::types::TopicId;
+    use vltava_protocol::wire::messages::initialize_share_group_state::{
+        InitializeStateResult, PartitionResult,
+    };
 
     /// An unreachable share coordinator must block as few partitions as possible.
     #[test]

@@ -27,7 +27,10 @@ const BATCHES_MAX: usize = 10_000;
 /// The records that a member has acquired, and their batches.
 type Picked = (Vec<AcquiredRecords>, Cleared<Vec<RecordsSlice>>);
 
-/// Offers the batches to the share partition, no more of them at a time than the member may need.
+/// Acquires records from the batches of `read` for `member`.
+///
+/// The batches are offered to the share partition in portions, each with about as many available
+/// records as the member may take, until a portion yields records.
 pub(in crate::api) fn pick(
     share: &Arc<SharePartition>,
     member: &Member,
@@ -36,32 +39,37 @@ pub(in crate::api) fn pick(
 ) -> Result<Picked, Error> {
     let mut withheld = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
-    let (mut all, mut acquired): (Vec<PlacedBatch>, Vec<AcquiredRecords>) = Default::default();
+    let mut seen: Vec<PlacedBatch> = Vec::new();
+    let mut acquired: Vec<AcquiredRecords> = Vec::new();
     let enough = order.records_max.min(share.in_flight_max());
     let untouched = share.untouched();
-    while acquired.is_empty() && all.len() < BATCHES_MAX {
+
+    while acquired.is_empty() && seen.len() < BATCHES_MAX {
         let mut fetched = Vec::new();
         let mut offered = 0;
-        let mut barren = 0;
+        let mut unavailable_batches = 0;
         while offered < enough
-            && (offered == 0 || barren < UNAVAILABLE_BATCHES_MAX)
-            && all.len() < BATCHES_MAX
+            && (offered == 0 || unavailable_batches < UNAVAILABLE_BATCHES_MAX)
+            && seen.len() < BATCHES_MAX
             && let Some(batch) = walk.next_batch()?
         {
             let base = batch.header.base_offset;
             let last = batch.header.last_offset();
             let is_aborted = withheld.has(&batch.header);
-            let found = match is_aborted {
-                true => 0,
+            let available = if is_aborted {
+                0
+            } else if base >= untouched {
                 // These records were never delivered, so there is no need to ask the share partition about each batch.
-                false if base >= untouched => usize::try_from(last - base + 1).unwrap_or(0),
-                false => share.available(base, last),
+                usize::try_from(last - base + 1).unwrap_or(0)
+            } else {
+                share.available(base, last)
             };
-            offered += found;
-            barren = if found == 0 { barren + 1 } else { 0 };
+            offered += available;
+            unavailable_batches = if available == 0 { unavailable_batches + 1 } else { 0 };
             fetched.push(FetchedBatch { base, last, is_aborted });
-            all.push(batch);
+            seen.push(batch);
         }
+
         let Some(last) = fetched.last().map(|batch| batch.last) else { break };
         acquired = share.acquire(&member.id, &fetched, &order);
         // Other members may hold all these records, and later ones may be available.
@@ -70,21 +78,22 @@ pub(in crate::api) fn pick(
             break;
         }
     }
-    let slices = needed(read, all, &acquired);
+
+    let slices = batches_with_acquired(read, seen, &acquired);
     Ok((acquired, slices))
 }
 
 /// Selects the batches that contain acquired records.
-fn needed(
+fn batches_with_acquired(
     read: &Cleared<&Read>,
-    mut all: Vec<PlacedBatch>,
+    mut seen: Vec<PlacedBatch>,
     acquired: &[AcquiredRecords],
 ) -> Cleared<Vec<RecordsSlice>> {
-    all.retain(|batch| {
-        let at = acquired.partition_point(|range| range.last_offset < batch.header.base_offset);
-        acquired.get(at).is_some_and(|range| range.first_offset <= batch.header.last_offset())
+    seen.retain(|batch| {
+        let index = acquired.partition_point(|range| range.last_offset < batch.header.base_offset);
+        acquired.get(index).is_some_and(|range| range.first_offset <= batch.header.last_offset())
     });
-    read.part(&all)
+    read.part(&seen)
 }
 
 /// Like [`pick`], for a group that selects records individually. The share partition is offered as many records as may
@@ -98,7 +107,7 @@ pub(in crate::api) async fn select(
 ) -> Result<Picked, Error> {
     let mut withheld = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
-    let mut all = Vec::new();
+    let mut seen = Vec::new();
     let mut fetched = Vec::new();
     let mut offered = 0;
     let offered_max = share.in_flight_max();
@@ -109,9 +118,12 @@ pub(in crate::api) async fn select(
         let last = batch.header.last_offset();
         offered += usize::try_from(batch.header.last_offset_delta).unwrap_or(0) + 1;
         fetched.push(FetchedBatch { base, last, is_aborted: withheld.has(&batch.header) });
-        all.push(batch);
+        seen.push(batch);
     }
-    let unknown: Vec<PlacedBatch> = all
+
+    // Decompress the batches that the share partition has not examined yet, on another thread if
+    // they are large.
+    let unknown: Vec<PlacedBatch> = seen
         .iter()
         .zip(share.unknown(&fetched))
         .filter(|(_, is_unknown)| *is_unknown)
@@ -120,36 +132,40 @@ pub(in crate::api) async fn select(
     let bytes: usize = unknown.iter().map(|batch| batch.header.size_in_bytes()).sum();
     let slices = read.slices().to_vec();
     let clock = share.clock().clone();
-    let look = move || look_at(&slices, &unknown, &selection, &clock);
+    let examine = move || examine_batches(&slices, &unknown, &selection, &clock);
     let facts = if bytes > UNPACKED_HERE_MAX {
-        let looking = vltava_runtime::blocking::spawn_blocking(look).await;
-        looking.map_err(|_| Error::from(ErrorCode::UnknownServerError))??
+        vltava_runtime::blocking::spawn_blocking(examine)
+            .await
+            .map_err(|_| Error::from(ErrorCode::UnknownServerError))??
     } else {
-        look()?
+        examine()?
     };
+
     let acquired = share.select(&member.id, &fetched, facts, &order);
-    let slices = needed(read, all, &acquired);
+    let slices = batches_with_acquired(read, seen, &acquired);
     Ok((acquired, slices))
 }
 
 /// Decompresses batches, and notes the properties of their records that the selection needs.
-fn look_at(
+fn examine_batches(
     slices: &[RecordsSlice],
     batches: &[PlacedBatch],
     selection: &Selection,
     clock: &Clock,
 ) -> Result<Vec<BatchFacts>, Error> {
-    let look = |placed: &PlacedBatch| {
+    let corrupt = |error: RecordsError| Error::Corrupt(error.to_string());
+    let mut facts = Vec::with_capacity(batches.len());
+    for placed in batches {
         let mut bytes = Vec::with_capacity(placed.header.size_in_bytes());
         for slice in slices_of(slices, std::slice::from_ref(placed)) {
             slice.read_into(&mut bytes)?;
         }
-        let corrupt = |error: RecordsError| Error::Corrupt(error.to_string());
-        let batch = Batch::parse(&bytes).map_err(corrupt)?;
-        let batch = batch.ok_or_else(|| Error::Corrupt("the batch is truncated".to_owned()))?;
-        selection.look_at(&batch, clock).map_err(corrupt)
-    };
-    batches.iter().map(look).collect()
+        let batch = Batch::parse(&bytes)
+            .map_err(corrupt)?
+            .ok_or_else(|| Error::Corrupt("the batch is truncated".to_owned()))?;
+        facts.push(selection.look_at(&batch, clock).map_err(corrupt)?);
+    }
+    Ok(facts)
 }
 
 /// Identifies the batches that no member gets: those of aborted transactions, and all transaction markers.
@@ -168,10 +184,11 @@ impl Withheld {
         Self { later, open: HashSet::new() }
     }
 
+    /// Whether `batch` is withheld. Must be called for each batch, in order.
     fn has(&mut self, batch: &BatchHeader) -> bool {
-        let has_begun =
-            |aborted: &mut AbortedTransaction| aborted.first_offset <= batch.last_offset();
-        while let Some(begun) = self.later.pop_if(has_begun) {
+        while let Some(begun) =
+            self.later.pop_if(|aborted| aborted.first_offset <= batch.last_offset())
+        {
             self.open.insert(begun.producer_id);
         }
         if batch.is_control() {

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::clearance::{Clearance, Cleared};
+use super::clearance::{Cleared, ReaderMasks};
 use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
 use super::share_pick;
@@ -53,7 +53,7 @@ const MASKING_PAUSE: Duration = Duration::from_millis(500);
 
 /// The limits and options of one ShareFetch request.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::api) struct Order {
+pub(in crate::api) struct FetchOptions {
     /// The size limit for the whole response, in bytes. A larger first batch is sent all the same.
     pub(in crate::api) max_bytes: usize,
     /// The request waits for so many bytes; 0 never waits.
@@ -88,7 +88,7 @@ pub(in crate::api) struct Taken {
     pub(in crate::api) acquired: Vec<AcquiredRecords>,
 }
 
-impl Order {
+impl FetchOptions {
     /// Whether a single record is enough to respond.
     const fn is_eager(&self) -> bool {
         self.min_bytes <= 1
@@ -126,16 +126,18 @@ impl Taken {
     }
 
     pub(in crate::api) fn outcome(&self) -> Outcome {
-        match (self.error, self.acquired.is_empty()) {
-            (Some(_), _) => Outcome::Error,
-            (None, true) => Outcome::Nothing,
-            (None, false) => Outcome::Records,
+        if self.error.is_some() {
+            Outcome::Error
+        } else if self.acquired.is_empty() {
+            Outcome::Nothing
+        } else {
+            Outcome::Records
         }
     }
 }
 
-/// The state of one partition during one attempt of a share fetch to acquire records.
-struct Place {
+/// The state of one partition during one attempt to acquire records.
+struct Attempt {
     id: TopicIdPartition,
     /// The share partition; none while it is being opened.
     share: Option<Result<Arc<SharePartition>, ErrorCode>>,
@@ -145,7 +147,7 @@ struct Place {
     read: Option<Read>,
 }
 
-impl Place {
+impl Attempt {
     fn open_share(&self) -> Option<&Arc<SharePartition>> {
         self.share.as_ref()?.as_ref().ok()
     }
@@ -164,8 +166,8 @@ impl Place {
 
     /// Whether the group's next offset has moved since this read began, so that reading again may find more at once.
     fn has_moved(&self) -> bool {
-        let now = self.open_share().and_then(|share| share.next_fetch_offset());
-        now.is_some() && now != self.from
+        let next_offset = self.open_share().and_then(|share| share.next_fetch_offset());
+        next_offset.is_some() && next_offset != self.from
     }
 
     /// Whether the log could not be read. Records that retention has deleted are no failure: the group continues after
@@ -176,68 +178,89 @@ impl Place {
     }
 }
 
-/// Acquires records of `partitions`, or waits for some. The results are in the order of the partitions.
-/// None if the wait has ended because of `news` of other partitions.
+/// Acquires records of `partitions`, or waits for some until `deadline`. The results are in the
+/// order of the partitions.
+///
+/// Returns `None` if the wait has ended because `news` reports a change in other partitions of the
+/// session.
 pub(in crate::api) async fn take(
     call: &Call,
-    asker: &Acquirer<'_>,
+    acquirer: &Acquirer<'_>,
     partitions: &[TopicIdPartition],
-    (order, deadline): (&Order, Instant),
+    options: &FetchOptions,
+    deadline: Instant,
     news: Option<&News>,
 ) -> Option<Vec<Taken>> {
-    if partitions.is_empty() || order.records_max == 0 || order.max_bytes == 0 {
+    if partitions.is_empty() || options.records_max == 0 || options.max_bytes == 0 {
         return Some(Vec::new());
     }
+
     let mut remote = RemoteReads::default();
-    let mut tries_backlog = order.is_eager();
+    let mut tries_backlog = options.is_eager();
+
     loop {
-        let mut places = open(call, asker, partitions, deadline).await;
+        let mut attempts = open(call, acquirer, partitions, deadline).await;
         let shares: Vec<_> =
-            places.iter().filter_map(|place| place.open_share().cloned()).collect();
+            attempts.iter().filter_map(|attempt| attempt.open_share().cloned()).collect();
         // Subscribes before reading, so that no change is missed in between.
         pause_if_due().await;
-        let changes = Changes::of(&shares, order).await;
+        let changes = Changes::subscribe(&shares, options).await;
         pause_if_due().await;
+
+        // Only the first attempt tries the shortcut of filling the response from the first
+        // partition alone.
         let is_backlog = std::mem::take(&mut tries_backlog)
-            && read_backlog(call, &mut places[0], order).await.is_some();
-        let is_enough = is_backlog || read_all(call, &mut places, order, &mut remote).await;
+            && read_backlog(call, &mut attempts[0], options).await;
+        let is_enough = is_backlog || read_all(call, &mut attempts, options, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
-        if (is_enough || is_over) && !(asker.is_awaited)() {
+
+        if (is_enough || is_over) && !(acquirer.is_awaited)() {
             // Records that a disconnected member acquires count as delivered. Many such members would exhaust their
             // delivery limit.
             drop(changes);
-            shares.iter().for_each(|share| share.pass_on(order.watch()));
+            for share in &shares {
+                share.pass_on(options.watch());
+            }
             return Some(Vec::new());
         }
+
         if is_enough || is_over {
-            let taken = acquire_all(call, asker.member, &mut places, order).await;
+            let taken = acquire_all(call, acquirer.member, &mut attempts, options).await;
             // As in Kafka, the error of a share partition that cannot be opened is sent with the other partitions'
             // records.
-            let has_some = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
-            if is_backlog && !has_some {
+            let has_records = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
+            if is_backlog && !has_records {
                 continue;
             }
-            if is_over || has_some || order.min_bytes == 0 || places.iter().any(Place::has_failed) {
+            if is_over
+                || has_records
+                || options.min_bytes == 0
+                || attempts.iter().any(Attempt::has_failed)
+            {
                 // Unsubscribes first, so that this member does not consume a wake-up that is meant for another.
                 pause_if_due().await;
                 drop(changes);
-                pass_on(&places, &taken, order, is_backlog);
+                wake_other_members(&attempts, &taken, options, is_backlog);
                 return Some(taken);
             }
         }
-        if places.iter().any(Place::has_moved) {
+
+        if attempts.iter().any(Attempt::has_moved) {
             // The records read were aborted, or other members acquired them: yield, and read again.
             tokio::task::yield_now().await;
             continue;
         }
-        let withheld = places.iter().filter_map(|place| place.read.as_ref()?.withheld);
-        let pause_end = withheld.fold(deadline, Instant::min);
+
+        // Wait for a change, a remote read, or the end of a pause.
+        let pause_end = attempts
+            .iter()
+            .filter_map(|attempt| attempt.read.as_ref()?.withheld_until)
+            .fold(deadline, Instant::min);
         let mut has_news = false;
         let mut changed = pin!(changes.next());
-        let listen = |cx: &Context<'_>| news.is_some_and(|it| it.poll_urgent(cx).is_ready());
         let next = poll_fn(|cx| {
             let polled = changed.as_mut().poll(cx);
-            has_news = listen(cx);
+            has_news = news.is_some_and(|news| news.poll_urgent(cx).is_ready());
             if has_news { Poll::Ready(()) } else { polled }
         });
         deadline::until(pause_end, remote.ended_or(pin!(next))).await;
@@ -247,16 +270,22 @@ pub(in crate::api) async fn take(
     }
 }
 
-/// Wakes another member for each partition in which this member has left records. Where it has looked and got nothing,
-/// there is nothing for others either.
-fn pass_on(places: &[Place], taken: &[Taken], order: &Order, has_skipped: bool) {
+/// Wakes another member for each partition in which this member may have left records. Where it has
+/// looked and got nothing, there is nothing for others either. `has_skipped` tells that it has read
+/// only the first partition.
+fn wake_other_members(
+    attempts: &[Attempt],
+    taken: &[Taken],
+    options: &FetchOptions,
+    has_skipped: bool,
+) {
     let count: usize = taken.iter().flat_map(|taken| &taken.acquired).map(count).sum();
-    let is_full = count >= order.records_max;
-    for (place, taken) in places.iter().zip(taken) {
+    let is_full = count >= options.records_max;
+    for (attempt, taken) in attempts.iter().zip(taken) {
         if (is_full || has_skipped || taken.outcome() != Outcome::Nothing)
-            && let Some(share) = place.open_share()
+            && let Some(share) = attempt.open_share()
         {
-            share.pass_on(order.watch());
+            share.pass_on(options.watch());
         }
     }
 }
@@ -264,144 +293,162 @@ fn pass_on(places: &[Place], taken: &[Taken], order: &Order, has_skipped: bool) 
 /// Opens the share partitions for one read attempt. One that opens slowly does not delay the others.
 async fn open(
     call: &Call,
-    asker: &Acquirer<'_>,
+    acquirer: &Acquirer<'_>,
     partitions: &[TopicIdPartition],
     deadline: Instant,
-) -> Vec<Place> {
+) -> Vec<Attempt> {
     let shares = &call.context.share_partitions;
-    let member = asker.member;
-    let place = |id: &TopicIdPartition| {
-        let share = match asker.topics.check(call, *id) {
-            Ok(()) => shares.opened(&member.group, *id).map(Ok),
+    let member = acquirer.member;
+    let mut attempts = Vec::with_capacity(partitions.len());
+    for &id in partitions {
+        pause_if_due().await;
+        let share = match acquirer.topics.check(call, id) {
+            Ok(()) => shares.opened(&member.group, id).map(Ok),
             Err(code) => Some(Err(code)),
         };
-        Place { id: *id, share, from: None, read: None }
-    };
-    let mut places = Vec::with_capacity(partitions.len());
-    for id in partitions {
-        pause_if_due().await;
-        places.push(place(id));
+        attempts.push(Attempt { id, share, from: None, read: None });
     }
-    let has_open = places.iter().any(|place| place.open_share().is_some());
-    let mut closed: Vec<_> = places.iter_mut().filter(|place| place.share.is_none()).collect();
+
+    let has_open = attempts.iter().any(|attempt| attempt.open_share().is_some());
+    let mut closed: Vec<_> =
+        attempts.iter_mut().filter(|attempt| attempt.share.is_none()).collect();
     let until = if has_open { deadline.min(Instant::now() + OPENING_MAX) } else { deadline };
-    for some in closed.chunks_mut(AT_ONCE) {
+    for chunk in closed.chunks_mut(AT_ONCE) {
         pause_if_due().await;
-        let each = some.iter_mut().map(async |place| {
-            place.share = deadline::until(until, shares.open(&member.group, place.id)).await;
+        let openings = chunk.iter_mut().map(async |attempt| {
+            attempt.share = deadline::until(until, shares.open(&member.group, attempt.id)).await;
         });
-        together(each).await;
+        together(openings).await;
     }
-    places
+    attempts
 }
 
-/// Reads a partition whose next few batches have all the records that the member wants. None for any other.
-async fn read_backlog(call: &Call, place: &mut Place, order: &Order) -> Option<()> {
-    let share = place.open_share().filter(|share| share.selection().is_none())?;
-    let from = share.next_fetch_offset().filter(|from| *from >= share.untouched())?;
-    let replica = call.context.replica(&place.id).ok().filter(|it| !it.is_diskless())?;
-    let end = from.saturating_add_unsigned(order.records_max as u64);
-    if order.records_max > share.in_flight_max() || replica.open_view()?.offset(order.watch()) < end
-    {
-        return None;
+/// Reads a partition if its next few batches have all the records that the member wants, and
+/// returns whether they do. The other partitions then need not be read.
+async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions) -> bool {
+    // Only records that were never delivered and need no selection are sure to be available.
+    let Some(share) = attempt.open_share() else { return false };
+    if share.selection().is_some() {
+        return false;
     }
+    let Some(from) = share.next_fetch_offset() else { return false };
+    if from < share.untouched() {
+        return false;
+    }
+
+    let Ok(replica) = call.context.replica(&attempt.id) else { return false };
+    if replica.is_diskless() || options.records_max > share.in_flight_max() {
+        return false;
+    }
+    let end = from.saturating_add_unsigned(options.records_max as u64);
+    if replica.open_view().is_none_or(|view| view.offset(options.watch()) < end) {
+        return false;
+    }
+
     call.context.metrics.fetched_partitions.fetch_add(1, Ordering::Relaxed);
-    let room = Room { left: order.max_bytes.min(BACKLOG_BYTES), min_one: true, from_memory: false };
+    let room =
+        Room { left: options.max_bytes.min(BACKLOG_BYTES), min_one: true, from_memory: false };
     let read =
-        fetch_read::read(&replica, &place.wanted(from, room.left), &order.limits(), room).await;
-    place.from = Some(from);
-    (read.next_offset >= end).then(|| place.read = Some(read))
+        fetch_read::read(&replica, &attempt.wanted(from, room.left), &options.limits(), room).await;
+    attempt.from = Some(from);
+    if read.next_offset < end {
+        return false;
+    }
+    attempt.read = Some(read);
+    true
 }
 
-/// Reads each partition from where its next record may be. Says whether that is enough for an answer.
+/// Reads each partition from where its next record may be. Returns whether that is enough for a
+/// response.
 async fn read_all(
     call: &Call,
-    places: &mut [Place],
-    order: &Order,
+    attempts: &mut [Attempt],
+    options: &FetchOptions,
     remote: &mut RemoteReads,
 ) -> bool {
     remote.begin_round();
-    for place in &mut *places {
-        place.from = place.open_share().and_then(|share| share.next_fetch_offset());
+    for attempt in &mut *attempts {
+        attempt.from = attempt.open_share().and_then(|share| share.next_fetch_offset());
     }
-    call.context.metrics.fetched_partitions.fetch_add(places.len() as u64, Ordering::Relaxed);
-    let open = places.iter().filter(|place| place.from.is_some()).count();
+    call.context.metrics.fetched_partitions.fetch_add(attempts.len() as u64, Ordering::Relaxed);
+
+    let readable = attempts.iter().filter(|attempt| attempt.from.is_some()).count();
     // As in Kafka, each partition gets an equal share of the response's bytes.
-    let bytes_each = (order.max_bytes / open.max(1)).max(1);
-    let limits = order.limits();
-    let mut found = 0;
+    let bytes_each = (options.max_bytes / readable.max(1)).max(1);
+    let limits = options.limits();
+    let mut found_bytes = 0;
     let mut is_urgent = false;
-    for place in places {
-        let Some(fetch_offset) = place.from else { continue };
+
+    for attempt in attempts {
+        let Some(fetch_offset) = attempt.from else { continue };
         pause_if_due().await;
-        let wanted = place.wanted(fetch_offset, bytes_each);
-        let read = match call.context.replica(&place.id) {
+        let wanted = attempt.wanted(fetch_offset, bytes_each);
+        let read = match call.context.replica(&attempt.id) {
             Ok(replica) => {
-                let room = Room { left: bytes_each, min_one: found == 0, from_memory: false };
+                let room = Room { left: bytes_each, min_one: found_bytes == 0, from_memory: false };
                 let read = fetch_read::read(&replica, &wanted, &limits, room).await;
                 let wanted = Wanted { max_bytes: wanted.max_bytes.min(REMOTE_BYTES_MAX), ..wanted };
-                remote.complete(
-                    (call, &limits),
-                    (&replica, &wanted),
-                    (bytes_each, found == 0),
-                    read,
-                )
+                remote.complete(call, &limits, &replica, &wanted, room, read)
             }
-            Err(code) => Read::failed(place.id.partition, code),
+            Err(code) => Read::failed(attempt.id.partition, code),
         };
+
         if matches!(read.source, Source::Remote) {
             // The member waits for remote storage like for new records, and stops waiting once it has some.
             if read.error().is_some() {
                 continue;
             }
-            found += read.bytes();
+            found_bytes += read.bytes();
             is_urgent |= read.bytes() > 0;
         }
-        found += read.counted();
+        found_bytes += read.counted_bytes();
         is_urgent |= read.error().is_some();
-        place.read = Some(read);
+        attempt.read = Some(read);
     }
-    is_urgent || found >= order.min_bytes
+    is_urgent || found_bytes >= options.min_bytes
 }
 
 /// Acquires the records that were read, up to the record limit.
 async fn acquire_all(
     call: &Call,
     member: &Member,
-    places: &mut [Place],
-    order: &Order,
+    attempts: &mut [Attempt],
+    options: &FetchOptions,
 ) -> Vec<Taken> {
     // Asked first: a check that gets no answer ends the request, which must not have used up deliveries by then.
-    let filled = places.iter().filter(|it| it.read.as_ref().is_some_and(|read| read.bytes() > 0));
-    let topics = filled.map(|place| place.id.topic_id);
-    let mut clearance = Clearance::new(call, &permissions::SHARE_FETCH_TAG, topics).await;
-    let mut left = order.records_max;
-    let mut all = Vec::with_capacity(places.len());
-    for place in places {
+    let topics = attempts
+        .iter()
+        .filter(|attempt| attempt.read.as_ref().is_some_and(|read| read.bytes() > 0))
+        .map(|attempt| attempt.id.topic_id);
+    let mut reader_masks = ReaderMasks::new(call, &permissions::SHARE_FETCH_TAG, topics).await;
+
+    let mut left = options.records_max;
+    let mut results = Vec::with_capacity(attempts.len());
+    for attempt in attempts {
         pause_if_due().await;
-        let taken = match (&place.share, place.read.take()) {
-            (Some(Err(code)), _) => unopened(place.id, *code),
+        let taken = match (&attempt.share, attempt.read.take()) {
+            (Some(Err(code)), _) => unopened(attempt.id, *code),
             (Some(Ok(share)), Some(read)) if left > 0 => {
                 let order = AcquireOrder {
-                    from: place.from.unwrap_or(0),
+                    from: attempt.from.unwrap_or(0),
                     records_max: left,
-                    batch_size: order.batch_size,
-                    is_strict: order.is_strict,
+                    batch_size: options.batch_size,
+                    is_strict: options.is_strict,
                 };
                 let (read, taken) =
-                    acquire(&mut clearance, (share, member), place.id, (read, order)).await;
-                place.read = Some(read);
+                    acquire(&mut reader_masks, share, member, attempt.id, read, order).await;
+                attempt.read = Some(read);
                 taken
             }
             (_, read) => {
-                place.read = read;
-                Taken::nothing(place.id)
+                attempt.read = read;
+                Taken::nothing(attempt.id)
             }
         };
         left = left.saturating_sub(taken.acquired.iter().map(count).sum());
-        all.push(taken);
+        results.push(taken);
     }
-    all
+    results
 }
 
 /// The answer for a share partition that cannot be opened.
@@ -422,33 +469,39 @@ fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
     }
 }
 
-/// Acquires records of one partition.
+/// Decrypts and masks the records in `read`, and acquires those that are available. Gives `read`
+/// back with the result.
 async fn acquire(
-    clearance: &mut Clearance<'_>,
-    (share, member): (&Arc<SharePartition>, &Member),
+    reader_masks: &mut ReaderMasks<'_>,
+    share: &Arc<SharePartition>,
+    member: &Member,
     id: TopicIdPartition,
-    (read, order): (Read, AcquireOrder),
+    read: Read,
+    order: AcquireOrder,
 ) -> (Read, Taken) {
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {
         return (read, Taken::nothing(id));
     }
-    let mut read = fetch_read::decrypted(vec![read]).await.remove(0);
+    let mut read = fetch_read::decrypt_all(vec![read]).await.remove(0);
     if let Some(code) = read.error() {
         return (read, Taken::failed(id, code));
     }
+
     // Twice the stored size leaves room for the header of each masked record. Only acquired batches are sent.
-    let most =
-        (2 * read.bytes(), share.selection().map_or(order.records_max, |_| share.in_flight_max()));
-    // Masks before acquiring, or records that cannot be served would use up their deliveries.
-    let cleared = match clearance.clear(id, &mut read, most).await {
+    let bytes_max = 2 * read.bytes();
+    let offsets_max =
+        if share.selection().is_some() { share.in_flight_max() } else { order.records_max };
+    // Mask before acquiring, or records that cannot be served would use up their deliveries.
+    let cleared = match reader_masks.clear(id, &mut read, bytes_max, offsets_max).await {
         Ok(cleared) => cleared,
         // Share consumers fail on errors that they do not know. The member waits, as for new records.
         Err(masks::WITHHELD) => {
-            read.withheld = Some(Instant::now() + MASKING_PAUSE);
+            read.withheld_until = Some(Instant::now() + MASKING_PAUSE);
             return (read, Taken::nothing(id));
         }
         Err(code) => return (read, Taken::failed(id, code)),
     };
+
     let picked = match share.selection() {
         Some(selection) => share_pick::select(share, member, &cleared, order, selection).await,
         None => share_pick::pick(share, member, &cleared, order),
@@ -460,13 +513,15 @@ async fn acquire(
             Taken::failed(id, error.code())
         }
     };
+
     read.count_part(&taken.slices);
     if !taken.slices.is_empty() {
-        clearance.call.uses(id.topic_id, Use::Reads);
+        reader_masks.call.note_use(id.topic_id, Use::Reads);
     }
     (read, taken)
 }
 
+/// The number of offsets in `range`.
 fn count(range: &AcquiredRecords) -> usize {
     usize::try_from(range.last_offset - range.first_offset + 1).unwrap_or(0)
 }
@@ -480,9 +535,9 @@ struct Changes<'a> {
 
 impl<'a> Changes<'a> {
     /// Subscribes to the events of `shares`.
-    async fn of(shares: &'a [Arc<SharePartition>], order: &Order) -> Self {
-        let watch = order.watch();
-        let is_eager = order.is_eager();
+    async fn subscribe(shares: &'a [Arc<SharePartition>], options: &FetchOptions) -> Self {
+        let watch = options.watch();
+        let is_eager = options.is_eager();
         let awaited = shares.iter().map(|share| Box::pin(share.wait(watch, is_eager)) as _);
         let mut changes = Self { awaited: awaited.collect(), has_come: false };
         // The first poll registers the waiters.

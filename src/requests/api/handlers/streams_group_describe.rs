@@ -17,6 +17,8 @@ use vltava_security::vocabulary::ResourceType;
 /// The status of a group without a description: only a plug-in could store one (KIP-1331).
 const NOT_STORED: i8 = 1;
 
+/// Describes each group that the caller may see, and adds the optional parts that the request asks
+/// for.
 pub(crate) async fn handle(
     call: Call,
     mut request: StreamsGroupDescribeRequest,
@@ -27,10 +29,11 @@ pub(crate) async fn handle(
         let described = describe(&call, &group_id).await.unwrap_or_else(|code| {
             vec![DescribedGroup { error_code: code.code(), group_id, ..Default::default() }]
         });
-        for one in described {
-            response.groups.push(hide_if_unauthorized(&call, one).await);
+        for group in described {
+            response.groups.push(hide_if_unauthorized(&call, group).await);
         }
     }
+
     if request.include_topology_description {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
             group.topology_description_status = NOT_STORED;
@@ -48,8 +51,8 @@ pub(crate) async fn handle(
 async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, ErrorCode> {
     check_group(call, call.serves_streams_groups(), &permissions::STREAMS_DESCRIBE, group_id)
         .await?;
-    let asked = GroupRequest::DescribeStreams { group_ids: vec![group_id.to_owned()] };
-    match call.context.groups.ask(group_id, asked).await? {
+    let request = GroupRequest::DescribeStreams { group_ids: vec![group_id.to_owned()] };
+    match call.context.groups.ask(group_id, request).await? {
         GroupReply::DescribeStreams(groups) => Ok(groups),
         _ => Err(ErrorCode::UnknownServerError),
     }
@@ -57,10 +60,12 @@ async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, Er
 
 /// Replaces a group by an error if the caller may not see all of its topics.
 async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
-    let subtopologies = group.topology.iter().flat_map(|one| one.subtopologies.iter().flatten());
-    let names = subtopologies.flat_map(|one| {
-        let internal = one.repartition_source_topics.iter().chain(&one.state_changelog_topics);
-        let named = one.source_topics.iter().chain(&one.repartition_sink_topics);
+    let subtopologies =
+        group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
+    let names = subtopologies.flat_map(|subtopology| {
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+        let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
         named.chain(internal.map(|topic| &topic.name)).map(String::as_str)
     });
     if call.may_each(&permissions::STREAMS_DESCRIBE_TOPIC, names).await {

@@ -20,7 +20,9 @@ use vltava_groups::streams::configure::Status;
 use vltava_groups::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::is_internal_topic;
-use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::create_topics::{
+    CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
+};
 use vltava_protocol::wire::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Topology,
 };
@@ -32,6 +34,8 @@ const RETRY_MS: i32 = 5_000;
 /// The version of the CreateTopics request.
 const CREATE_VERSION: i16 = 7;
 
+/// Checks the permissions and the topology, passes the heartbeat to the coordinator, and creates
+/// the internal topics that the coordinator finds missing.
 pub(crate) async fn handle(
     call: Call,
     request: StreamsGroupHeartbeatRequest,
@@ -47,10 +51,11 @@ pub(crate) async fn handle(
     {
         return StreamsAnswer::refused(&error).response;
     }
+
     let group_id = request.group_id.clone();
-    let asked = StreamsHeartbeat { context: request_context(&call), request };
-    let asked = GroupRequest::StreamsHeartbeat(Box::new(asked));
-    match call.context.groups.ask(&group_id, asked).await {
+    let heartbeat = StreamsHeartbeat { context: request_context(&call), request };
+    let heartbeat = GroupRequest::StreamsHeartbeat(Box::new(heartbeat));
+    match call.context.groups.ask(&group_id, heartbeat).await {
         Ok(GroupReply::StreamsHeartbeat(answer)) => {
             let StreamsAnswer { mut response, missing } = *answer;
             if !missing.is_empty()
@@ -79,61 +84,56 @@ async fn check_topics(call: &Call, topology: &Topology) -> Result<(), ApiError> 
         let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
         topics.extend(named.map(String::as_str));
     }
-    let of_kafka = joined(&topics, ",", is_internal_topic);
-    if !of_kafka.is_empty() {
-        let text = format!("A topology cannot use the brokers' own topics: {of_kafka}.");
+
+    let reserved = join_matching(&topics, is_internal_topic);
+    if !reserved.is_empty() {
+        let text = format!("A topology cannot use the brokers' own topics: {reserved}.");
         return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, text));
     }
-    let invalid = joined(&topics, ",", |topic| names::validate(topic).is_err());
+    let invalid = join_matching(&topics, |topic| names::validate(topic).is_err());
     if !invalid.is_empty() {
         let text = format!("Topic names {invalid} are not valid topic names.");
         return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, text));
     }
+
     for topic in topics {
         call.check(&permissions::STREAMS_TOPIC, topic).await?;
     }
     Ok(())
 }
 
-fn joined(topics: &BTreeSet<&str>, between: &str, is_meant: impl Fn(&str) -> bool) -> String {
-    let meant: Vec<&str> = topics.iter().copied().filter(|topic| is_meant(topic)).collect();
-    meant.join(between)
+/// The names in `topics` that `matches` accepts, separated by commas.
+fn join_matching(topics: &BTreeSet<&str>, matches: impl Fn(&str) -> bool) -> String {
+    let matching: Vec<&str> = topics.iter().copied().filter(|topic| matches(topic)).collect();
+    matching.join(",")
 }
 
 /// Creates internal topics. The error is the message for the application.
 async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), String> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     if !call.may_cluster(&permissions::STREAMS_CREATE_ANY).await {
-        let all = names.iter().map(String::as_str);
-        let denied = call.denied(&permissions::STREAMS_CREATE_TOPIC, all).await;
+        let denied =
+            call.denied(&permissions::STREAMS_CREATE_TOPIC, names.iter().map(String::as_str)).await;
         if !denied.is_empty() {
             let denied = Vec::from_iter(denied).join(", ");
             return Err(format!("Unauthorized to CREATE on topics {denied}."));
         }
     }
+
     for topic in topics.iter_mut().filter(|topic| topic.replication_factor == -1) {
         topic.replication_factor = call.context.config.load().added_replication_factor();
     }
     let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, ..Default::default() };
-    let breaking = topic_rules::refuse_topics(&call.context, &mut request).await;
-    let own = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
-    let asker = RequestContext { mutations: call.mutations(0), ..own };
+    let refused_by_rules = topic_rules::refuse_topics(&call.context, &mut request).await;
+    let asker = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
+    let asker = RequestContext { mutations: call.mutations(0), ..asker };
     let response = forward::ask_for_client(call, request, asker)
         .await
         .map_err(|code| format!("Creation failed: {}.", code.message()))?;
-    let failed = response.topics.iter().chain(&breaking).filter_map(|topic| {
-        match ErrorCode::from_code(topic.error_code) {
-            // If the topic already exists, another member's heartbeat has created it first.
-            Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => None,
-            code => {
-                let text = code.map(|code| code.message().to_owned());
-                let text = topic.error_message.clone().or(text).unwrap_or_default();
-                Some(format!("{} ({text})", topic.name))
-            }
-        }
-    });
-    let failed: Vec<String> = failed.collect();
+
+    let failed: Vec<String> =
+        response.topics.iter().chain(&refused_by_rules).filter_map(describe_failure).collect();
     if !failed.is_empty() {
         const SHOWN_MAX: usize = 3;
         let shown = failed[..failed.len().min(SHOWN_MAX)].join(", ");
@@ -142,15 +142,28 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
             others => format!("Creation failed: {shown} and {others} more."),
         });
     }
+
     auto_create::wait_until_known(&call.context, names.iter()).await;
     Ok(())
+}
+
+/// The name of a topic that was not created, with the reason; `None` if the topic exists.
+fn describe_failure(topic: &CreatableTopicResult) -> Option<String> {
+    let code = ErrorCode::from_code(topic.error_code);
+    // If the topic already exists, another member's heartbeat has created it first.
+    if matches!(code, Some(ErrorCode::None | ErrorCode::TopicAlreadyExists)) {
+        return None;
+    }
+    let text =
+        topic.error_message.as_deref().or(code.map(|code| code.message())).unwrap_or_default();
+    Some(format!("{} ({text})", topic.name))
 }
 
 /// Appends to the missing-topics status the reason why they are still missing.
 fn explain(response: &mut StreamsGroupHeartbeatResponse, why: &str) {
     response.heartbeat_interval_ms = response.heartbeat_interval_ms.max(RETRY_MS);
     let mut statuses = response.status.iter_mut().flatten();
-    let status = statuses.find(|one| one.status_code == Status::MissingInternalTopics.code());
+    let status = statuses.find(|status| status.status_code == Status::MissingInternalTopics.code());
     if let Some(status) = status {
         status.status_detail = format!("{}; {why}", status.status_detail);
     }

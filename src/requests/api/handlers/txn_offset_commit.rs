@@ -22,6 +22,8 @@ use vltava_protocol::wire::messages::txn_offset_commit::{
 };
 use vltava_protocol::wire::records::NO_SEQUENCE;
 
+/// Checks the permissions on the transactional id, the group and the topics, and commits the
+/// offsets that pass.
 pub(crate) async fn handle(
     call: Call,
     mut request: TxnOffsetCommitRequest,
@@ -34,12 +36,14 @@ pub(crate) async fn handle(
     if let Err(code) = granted {
         return request.refused(code);
     }
+
     let permission = &permissions::COMMIT_IN_TRANSACTION_TOPIC;
     let has_ids = call.version >= 6;
     let mut response = remove_refused(&call, &mut request, permission, has_ids).await;
     if !request.topics.is_empty() {
         response.merge(commit(&call, request).await);
     }
+
     for code in response.codes() {
         // Producers before Kafka 2.0 cannot handle COORDINATOR_LOAD_IN_PROGRESS.
         if call.version < 2 && *code == ErrorCode::CoordinatorLoadInProgress.code() {
@@ -49,28 +53,31 @@ pub(crate) async fn handle(
     response
 }
 
+/// Verifies the transaction with its coordinator, and then has the group's coordinator write the
+/// offsets.
 async fn commit(call: &Call, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     if request.group_id.is_empty() {
         return request.refused(ErrorCode::InvalidGroupId);
     }
-    let verification_guard = match vouch(call, &request).await {
+    let verification_guard = match verify_transaction(call, &request).await {
         Ok(verification_guard) => verification_guard,
         Err(code) => return request.refused(client_error(code)),
     };
+
     let group_id = request.group_id.clone();
-    let otherwise = request.refused(ErrorCode::UnknownServerError);
-    let asked =
+    let refusal = request.refused(ErrorCode::UnknownServerError);
+    let commit =
         GroupRequest::CommitInTransaction { request, version: call.version, verification_guard };
-    match call.context.groups.ask(&group_id, asked).await {
+    match call.context.groups.ask(&group_id, commit).await {
         Ok(GroupReply::CommitInTransaction(committed)) => committed,
-        Ok(_) => otherwise,
-        Err(code) => otherwise.with_code(code),
+        Ok(_) => refusal,
+        Err(code) => refusal.with_code(code),
     }
 }
 
-/// Asks the transaction coordinator for permission, if this is the transaction's first write to the partition of the
-/// group's offsets.
-async fn vouch(
+/// Asks the transaction coordinator to add or verify the partition of the group's offsets, if this
+/// is the transaction's first write to it. Returns the guard with which the log accepts the write.
+async fn verify_transaction(
     call: &Call,
     request: &TxnOffsetCommitRequest,
 ) -> Result<VerificationGuard, ErrorCode> {
@@ -80,6 +87,7 @@ async fn vouch(
     if !supports.add_partition() && !enabled {
         return Ok(VerificationGuard::Waived);
     }
+
     let partition =
         context.groups.partition_for(&request.group_id).ok_or(ErrorCode::NotCoordinator)?;
     let topic_id = context.image().topics.id(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
@@ -87,6 +95,7 @@ async fn vouch(
     let replica = context.replica(&id).map_err(|_| ErrorCode::NotCoordinator)?;
     // A follower must not add its partition to the transaction.
     replica.check_leader(NONE).map_err(|_| ErrorCode::NotCoordinator)?;
+
     let beginning = Beginning {
         producer_id: request.producer_id,
         producer_epoch: request.producer_epoch,
@@ -104,6 +113,7 @@ async fn vouch(
     let Some(guard) = verified.map_err(|error| error.code)? else {
         return Ok(VerificationGuard::None);
     };
+
     let partition = (TopicPartition::new(OFFSETS_TOPIC, partition), replica.id.topic_id);
     let id = &request.transactional_id;
     add_or_verify(context, id, &beginning, partition, supports, ended_by).await?;

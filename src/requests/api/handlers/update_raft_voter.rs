@@ -18,7 +18,7 @@ use vltava_raft::machine::step::VoterChange;
 use vltava_raft::voters::{Endpoint, ReplicaKey, Voter};
 
 pub(crate) async fn handle(call: Call, request: UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
-    let outcome = match asked(&call, &request).await {
+    let outcome = match check_request(&call, &request).await {
         Ok(change) => call.context.quorum.change_voters(change).await.map_err(|error| error.code),
         Err(code) => Err(code),
     };
@@ -37,9 +37,14 @@ pub(crate) async fn handle(call: Call, request: UpdateRaftVoterRequest) -> Updat
     }
 }
 
-async fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ErrorCode> {
+/// Checks the sender and the request, and returns the change that it asks for.
+async fn check_request(
+    call: &Call,
+    request: &UpdateRaftVoterRequest,
+) -> Result<VoterChange, ErrorCode> {
     check_sender(call, &permissions::UPDATE_RAFT_VOTER).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
+
     let listener = call.context.config.load().controller_listener_name();
     let mut endpoints: Vec<_> = request
         .listeners
@@ -50,14 +55,20 @@ async fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterCha
             port: listener.port,
         })
         .collect();
-    let default = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener));
+
     let versions = &request.kraft_version_feature;
     let min = versions.min_supported_version;
     let max = versions.max_supported_version;
-    let is_named = request.voter_id >= 0 && !request.voter_directory_id.is_zero();
-    let Some(default) = default.filter(|_| is_named && 0 <= min && min <= max) else {
+    let has_key = request.voter_id >= 0 && !request.voter_directory_id.is_zero();
+    let has_valid_versions = 0 <= min && min <= max;
+    if !has_key || !has_valid_versions {
         return Err(ErrorCode::InvalidRequest);
-    };
+    }
+    let default = endpoints
+        .iter()
+        .position(|endpoint| endpoint.name.eq_ignore_ascii_case(&listener))
+        .ok_or(ErrorCode::InvalidRequest)?;
+
     // Controllers connect to the first endpoint.
     endpoints.swap(0, default);
     let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);

@@ -11,7 +11,9 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
+use crate::api::quorum::{
+    Verdict, check_cluster, check_sender, elect, metadata_partition, verdict_response,
+};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::vote::{PartitionData, VoteRequest, VoteResponse};
 use vltava_raft::machine::shape::OffsetAndEpoch;
@@ -19,21 +21,25 @@ use vltava_raft::machine::step::ElectionRequest;
 use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(call: Call, request: VoteRequest) -> Result<VoteResponse, ErrorCode> {
-    let verdict = elect(&call, asked(&call, &request).await?).await;
+    let verdict = elect(&call, check_request(&call, &request).await?).await;
     let granted = verdict.granted;
     let mut response = verdict_response!(vote::VoteResponse, verdict);
-    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-    partitions.for_each(|partition| partition.vote_granted = granted);
+    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        partition.vote_granted = granted;
+    }
     Ok(response)
 }
 
-async fn asked(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
+/// Checks the sender and the request, and returns the request for the quorum.
+async fn check_request(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::VOTE).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     call.context.quorum.admit(&request.unknown_tags, None)?;
+
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
-    let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
+    let partition: &PartitionData =
+        metadata_partition(topics, |partition| partition.partition_index)?;
     Ok(ElectionRequest::Vote {
         candidate: ReplicaKey::new(partition.replica_id, partition.replica_directory_id),
         epoch: partition.replica_epoch,

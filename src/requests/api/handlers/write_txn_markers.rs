@@ -42,21 +42,30 @@ pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> Write
     } else {
         call.check_cluster(&permissions::WRITE_TXN_MARKERS).await
     };
+
     // Only the client id tells a coordinator, also one of Kafka, from an administrator.
     let is_by_hand = request.markers.iter().all(|marker| !marker.transaction_result)
         && !call.client_id.as_deref().is_some_and(|id| id.starts_with("broker-"));
     let response = write_if(&call.context, granted, request).await;
-    for marker in response.markers.iter().filter(|_| is_by_hand) {
+    if is_by_hand {
+        record_aborts(&call, &response);
+    }
+    response
+}
+
+/// Records in the history each partition in which an administrator has aborted a transaction.
+fn record_aborts(call: &Call, response: &WriteTxnMarkersResponse) {
+    for marker in &response.markers {
         let event = Kind::Data
             .event(format!("aborted a transaction of the producer {}", marker.producer_id));
         for topic in &marker.topics {
-            let written = topic.partitions.iter().filter(|it| it.error_code == 0);
-            written.for_each(|it| {
-                call.record_change(event.clone().of_partition(&topic.name, it.partition_index))
-            });
+            for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
+                call.record_change(
+                    event.clone().of_partition(&topic.name, partition.partition_index),
+                );
+            }
         }
     }
-    response
 }
 
 /// The state of one partition's marker after its write was started.
@@ -66,6 +75,7 @@ enum Started {
     Group(oneshot::Receiver<Result<(), ErrorCode>>),
 }
 
+/// The results of the topics, by producer id.
 type Results = BTreeMap<i64, Vec<WritableTxnMarkerTopicResult>>;
 
 /// Writes all markers at once, and returns when each is committed or refused.
@@ -76,32 +86,41 @@ pub(in crate::api) async fn write(
     write_if(context, Ok(()), request).await
 }
 
+/// Like [`write`]. If the permission is not `granted`, each partition gets that error instead.
 async fn write_if(
     context: &Context,
     granted: Result<(), ErrorCode>,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
+    // Start all writes before waiting for any.
     let image = context.image();
     let mut started = Vec::new();
     for marker in request.markers {
         let end = end(&marker);
         for topic in marker.topics {
-            let is_meant =
+            let is_same_topic =
                 image.topics.id(&topic.name).is_some_and(|id| may_mean(&topic.unknown_tags, id));
-            let begin = |partition| match granted {
-                Ok(()) if !is_meant => {
-                    (partition, Started::Refused(ErrorCode::UnknownTopicOrPartition))
-                }
-                Ok(()) => (partition, start(context, &image, &topic.name, partition, end)),
-                Err(code) => (partition, Started::Refused(code)),
-            };
-            let partitions: Vec<_> = topic.partition_indexes.iter().copied().map(begin).collect();
+            let partitions: Vec<_> = topic
+                .partition_indexes
+                .iter()
+                .map(|&partition| {
+                    let state = match granted {
+                        Err(code) => Started::Refused(code),
+                        Ok(()) if !is_same_topic => {
+                            Started::Refused(ErrorCode::UnknownTopicOrPartition)
+                        }
+                        Ok(()) => start(context, &image, &topic.name, partition, end),
+                    };
+                    (partition, state)
+                })
+                .collect();
             started.push((marker.producer_id, topic.name, partitions));
         }
     }
+
     let deadline = Instant::now() + COMMIT_WAIT;
     let mut results = Results::new();
-    let mut places: HashMap<(i64, String), usize> = HashMap::new();
+    let mut topic_indexes: HashMap<(i64, String), usize> = HashMap::new();
     for (producer_id, name, partitions) in started {
         let mut topic = WritableTxnMarkerTopicResult { name, ..Default::default() };
         for (partition_index, started) in partitions {
@@ -113,25 +132,32 @@ async fn write_if(
                 ..Default::default()
             });
         }
-        // The results are grouped by producer.
+
+        // The results are grouped by producer, and a topic that is named again joins its first
+        // entry.
         let topics = results.entry(producer_id).or_default();
-        match places.get(&(producer_id, topic.name.clone())) {
-            Some(&at) => topics[at].partitions.extend(topic.partitions),
+        match topic_indexes.get(&(producer_id, topic.name.clone())) {
+            Some(&index) => topics[index].partitions.extend(topic.partitions),
             None => {
-                places.insert((producer_id, topic.name.clone()), topics.len());
+                topic_indexes.insert((producer_id, topic.name.clone()), topics.len());
                 topics.push(topic);
             }
         }
     }
-    let of_producer = |(producer_id, topics)| WritableTxnMarkerResult {
-        producer_id,
-        topics,
-        ..Default::default()
-    };
-    let markers = results.into_iter().map(of_producer).collect();
+
+    let markers = results
+        .into_iter()
+        .map(|(producer_id, topics)| WritableTxnMarkerResult {
+            producer_id,
+            topics,
+            ..Default::default()
+        })
+        .collect();
     WriteTxnMarkersResponse { markers, ..Default::default() }
 }
 
+/// Starts to write a marker: through the group's shard for the offsets of groups, and otherwise to
+/// the partition itself.
 fn start(
     context: &Context,
     image: &Image,
@@ -149,6 +175,7 @@ fn start(
     if let Err(code) = replica.check_leader(NONE) {
         return Started::Refused(code);
     }
+
     if topic == OFFSETS_TOPIC {
         let started = context.groups.end_transaction(partition, end);
         return started.map_or_else(|code| Started::Refused(for_coordinator(code)), Started::Group);

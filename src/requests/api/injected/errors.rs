@@ -43,7 +43,7 @@ trait Refusable: Request<Response: 'static> + 'static {
 
 type Refuse = fn(Subject, &Rule, ErrorCode) -> Result<Pending, Refusal>;
 
-/// The functions of one [`Refusable`].
+/// The functions of one [`Refusable`] type, so that they can be found by the API's key.
 struct Support {
     key: ApiKey,
     has_topics: bool,
@@ -56,9 +56,9 @@ const fn support<R: Refusable>() -> Support {
     Support {
         key: R::KEY,
         has_topics: R::HAS_TOPICS,
-        names_target: names::<R>,
-        refuse: fail::<R>,
-        refuse_whole: whole::<R>,
+        names_target: names_target_as::<R>,
+        refuse: refuse_as::<R>,
+        refuse_whole: refuse_whole_as::<R>,
     }
 }
 
@@ -106,29 +106,36 @@ pub(super) fn refuse(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<P
     (api.refuse)(subject, rule, code)
 }
 
-/// Answers all of a request with `code`, without a rule. Closes the connection if there is no such answer.
+/// Answers all of a request with `code`, without a rule. Closes the connection if the API has no
+/// such answer.
 pub(in crate::api) fn refuse_whole(
     call: &Call,
     reader: &Reader,
     code: ErrorCode,
 ) -> Result<Answer, Refusal> {
+    if call.api == ApiKey::Produce
+        && decode::<produce::ProduceRequest>(call, reader.clone())?.acks == 0
+    {
+        return Ok(Answer::Close);
+    }
+    // An incremental fetch does not name its partitions, so the client must first repeat it in
+    // full.
+    if call.api == ApiKey::Fetch
+        && decode::<fetch::FetchRequest>(call, reader.clone())?.session_epoch > 0
+    {
+        return Ok(end_fetch_session(call));
+    }
     match SUPPORTED.iter().find(|api| api.key == call.api) {
-        _ if call.api == ApiKey::Produce
-            && decode::<produce::ProduceRequest>(call, reader.clone())?.acks == 0 =>
-        {
-            Ok(Answer::Close)
-        }
-        _ if call.api == ApiKey::Fetch
-            && decode::<fetch::FetchRequest>(call, reader.clone())?.session_epoch > 0 =>
-        {
-            Ok(end_fetch_session(call))
-        }
         Some(api) => (api.refuse_whole)(call, reader, code),
         None => Ok(Answer::Close),
     }
 }
 
-fn whole<R: Refusable>(call: &Call, reader: &Reader, code: ErrorCode) -> Result<Answer, Refusal> {
+fn refuse_whole_as<R: Refusable>(
+    call: &Call,
+    reader: &Reader,
+    code: ErrorCode,
+) -> Result<Answer, Refusal> {
     let request = decode::<R>(call, reader.clone())?;
     let mut response = R::Response::default();
     request.note(call, code);
@@ -138,7 +145,10 @@ fn whole<R: Refusable>(call: &Call, reader: &Reader, code: ErrorCode) -> Result<
 
 /// The request, if it is a valid `R`.
 fn request<R: Request>(subject: &Subject) -> Option<R> {
-    (subject.row.key == R::KEY).then(|| decode(&subject.call, subject.reader.clone()).ok())?
+    if subject.row.key != R::KEY {
+        return None;
+    }
+    decode(&subject.call, subject.reader.clone()).ok()
 }
 
 /// Whether the client expects a response.
@@ -170,20 +180,27 @@ fn is_target<'a>(
     }
 }
 
-fn names<R: Refusable>(subject: &Subject, rule: &Rule) -> bool {
+fn names_target_as<R: Refusable>(subject: &Subject, rule: &Rule) -> bool {
     request::<R>(subject).is_some_and(|mut request| request.retain(&is_target(&subject.call, rule)))
 }
 
-fn fail<R: Refusable>(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<Pending, Refusal> {
+/// Splits a request of the type `R`: the partitions that `rule` is for get `code`, and the others
+/// are started as a request of their own. The answer has the results of both.
+fn refuse_as<R: Refusable>(
+    subject: Subject,
+    rule: &Rule,
+    code: ErrorCode,
+) -> Result<Pending, Refusal> {
     let call = &subject.call;
     let is_answered = is_answered(&subject);
     let mut failed = decode::<R>(call, subject.reader.clone())?;
     let head = call.head();
     let is_target = is_target(call, rule);
     let mut rest = failed.clone();
-    let mut others = None;
     failed.retain(&is_target);
     failed.note(call, code);
+
+    let mut others = None;
     if R::HAS_TOPICS && rest.retain(&|name, id, index| !is_target(name, id, index)) {
         let mut writer = Writer::new();
         rest.prepare_rest();
@@ -191,15 +208,17 @@ fn fail<R: Refusable>(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<
             .map_err(|_| Refusal::Nonsense("the request does not fit its version"))?;
         others = Some(Subject { reader: Reader::new(writer.freeze()), ..subject }.start()?);
     }
+
     Ok(Box::pin(async move {
         let response = match others {
             Some(others) => response_in::<R>(others.await, head.version),
             None => Some(R::Response::default()),
         };
         // Without a response, an error can only be reported by closing the connection.
-        let Some(mut response) = response.filter(|_| is_answered) else {
+        let Some(mut response) = response else { return Answer::Close };
+        if !is_answered {
             return Answer::Close;
-        };
+        }
         failed.refuse(code.code(), head.version, &mut response);
         frame::<R>(head, &response)
     }))
@@ -219,6 +238,7 @@ fn response_in<R: Request>(answer: Answer, version: i16) -> Option<R::Response> 
             }
         }
     }
+
     let mut reader = Reader::new(head.freeze().slice(size_of::<u32>()..));
     ResponseHeader::decode(&mut reader, R::KEY.response_header_version(version)).ok()?;
     R::Response::decode(&mut reader, version).ok()
@@ -271,7 +291,9 @@ macro_rules! commits {
 
             fn retain(&mut self, keep: Keep<'_>) -> bool {
                 self.topics.retain_mut(|topic| {
-                    topic.partitions.retain(|one| keep(&topic.name, topic.topic_id, one.partition_index));
+                    topic.partitions.retain(|partition| {
+                        keep(&topic.name, topic.topic_id, partition.partition_index)
+                    });
                     !topic.partitions.is_empty()
                 });
                 !self.topics.is_empty()
@@ -281,7 +303,11 @@ macro_rules! commits {
                 let code = ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError);
                 let refused = vltava_groups::commit_messages::CommitRequest::refused(self, code);
                 response.topics.extend(refused.topics);
-                merge(&mut response.topics, |it| (it.name.clone(), it.topic_id), |it| &mut it.partitions);
+                merge(
+                    &mut response.topics,
+                    |topic| (topic.name.clone(), topic.topic_id),
+                    |topic| &mut topic.partitions,
+                );
             }
         }
     )*};
@@ -294,7 +320,9 @@ impl Refusable for produce::ProduceRequest {
 
     fn retain(&mut self, keep: Keep<'_>) -> bool {
         self.topic_data.retain_mut(|topic| {
-            topic.partition_data.retain(|one| keep(topic.name.as_str(), topic.topic_id, one.index));
+            topic
+                .partition_data
+                .retain(|partition| keep(topic.name.as_str(), topic.topic_id, partition.index));
             !topic.partition_data.is_empty()
         });
         !self.topic_data.is_empty()
@@ -315,10 +343,11 @@ impl Refusable for produce::ProduceRequest {
                 ..Default::default()
             }
         }));
+
         merge(
             &mut response.responses,
-            |it| (it.name.clone(), it.topic_id),
-            |it| &mut it.partition_responses,
+            |topic| (topic.name.clone(), topic.topic_id),
+            |topic| &mut topic.partition_responses,
         );
     }
 
@@ -332,7 +361,9 @@ impl Refusable for fetch::FetchRequest {
 
     fn retain(&mut self, keep: Keep<'_>) -> bool {
         self.topics.retain_mut(|topic| {
-            topic.partitions.retain(|one| keep(&topic.topic, topic.topic_id, one.partition));
+            topic
+                .partitions
+                .retain(|partition| keep(&topic.topic, topic.topic_id, partition.partition));
             !topic.partitions.is_empty()
         });
         !self.topics.is_empty()
@@ -352,10 +383,11 @@ impl Refusable for fetch::FetchRequest {
             partitions: topic.partitions.iter().map(partition).collect(),
             ..Default::default()
         }));
+
         merge(
             &mut response.responses,
-            |it| (it.topic.clone(), it.topic_id),
-            |it| &mut it.partitions,
+            |topic| (topic.topic.clone(), topic.topic_id),
+            |topic| &mut topic.partitions,
         );
     }
 
@@ -371,7 +403,9 @@ impl Refusable for list_offsets::ListOffsetsRequest {
 
     fn retain(&mut self, keep: Keep<'_>) -> bool {
         self.topics.retain_mut(|topic| {
-            topic.partitions.retain(|one| keep(&topic.name, Uuid::ZERO, one.partition_index));
+            topic
+                .partitions
+                .retain(|partition| keep(&topic.name, Uuid::ZERO, partition.partition_index));
             !topic.partitions.is_empty()
         });
         !self.topics.is_empty()
@@ -391,7 +425,7 @@ impl Refusable for list_offsets::ListOffsetsRequest {
             partitions: topic.partitions.iter().map(partition).collect(),
             ..Default::default()
         }));
-        merge(&mut response.topics, |it| it.name.clone(), |it| &mut it.partitions);
+        merge(&mut response.topics, |topic| topic.name.clone(), |topic| &mut topic.partitions);
     }
 }
 
@@ -443,19 +477,25 @@ impl Refusable for offset_fetch::OffsetFetchRequest {
             error_code,
             ..Default::default()
         }));
-        let partition = |index: &i32| OffsetFetchResponsePartition {
-            partition_index: *index,
-            committed_offset: -1,
-            error_code,
-            ..Default::default()
-        };
+
         // Version 1 has errors only for partitions.
-        let topics = self.topics.iter().flatten().filter(|_| version < 2);
-        response.topics.extend(topics.map(|topic| OffsetFetchResponseTopic {
-            name: topic.name.clone(),
-            partitions: topic.partition_indexes.iter().map(partition).collect(),
-            ..Default::default()
-        }));
+        if version >= 2 {
+            return;
+        }
+        for topic in self.topics.iter().flatten() {
+            let partitions =
+                topic.partition_indexes.iter().map(|index| OffsetFetchResponsePartition {
+                    partition_index: *index,
+                    committed_offset: -1,
+                    error_code,
+                    ..Default::default()
+                });
+            response.topics.push(OffsetFetchResponseTopic {
+                name: topic.name.clone(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            });
+        }
     }
 }
 
@@ -467,10 +507,13 @@ impl Refusable for find_coordinator::FindCoordinatorRequest {
             response.port = -1;
         }
         response.coordinators.extend(self.coordinator_keys.iter().map(|key| {
-            let key = key.clone();
-            let node_id = -1;
-            let port = -1;
-            find_coordinator::Coordinator { key, node_id, port, error_code, ..Default::default() }
+            find_coordinator::Coordinator {
+                key: key.clone(),
+                node_id: -1,
+                port: -1,
+                error_code,
+                ..Default::default()
+            }
         }));
     }
 }

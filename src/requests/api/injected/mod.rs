@@ -61,9 +61,9 @@ fn serve_by_rules(
     call: Call,
     reader: Reader,
 ) -> Result<Pending, Refusal> {
-    let is_own = &*call.session.listener == INTERNAL_LISTENER
+    let is_between_nodes = &*call.session.listener == INTERNAL_LISTENER
         && call.client_id.as_deref() != Some(REST_CLIENT_ID);
-    if is_own || call.session.is_controllers() {
+    if is_between_nodes || call.session.is_on_controller_listener() {
         return (row.serve)(call, reader);
     }
     Subject { rules, row, call, reader, delayed_by: None }.start()
@@ -79,32 +79,35 @@ struct Subject {
     delayed_by: Option<Hit>,
 }
 
+/// What happens to a request instead of its normal handling.
 enum Verdict {
+    /// This rule applies.
     Hit(Hit),
     /// An incremental fetch does not name its partitions, and a rule needs them.
     NeedsFullFetch,
 }
 
 impl Subject {
+    /// Applies the first matching rule, or starts the handler and keeps watching for new rules.
     fn start(mut self) -> Result<Pending, Refusal> {
-        if let Some(verdict) = self.judge(false) {
+        if let Some(verdict) = self.find_verdict(false) {
             return self.apply(verdict, None);
         }
         let working = self.handle()?;
         Ok(self.watch(working))
     }
 
-    /// Starts the handler, which gets the call that measures time.
+    /// Starts the handler. It gets the original call, which measures time, and `self` keeps a copy.
     fn handle(&mut self) -> Result<Pending, Refusal> {
         let copy = self.call.copy();
         (self.row.serve)(std::mem::replace(&mut self.call, copy), self.reader.clone())
     }
 
-    /// Applies rules that are added while the handler waits. They are checked before it continues, so a ShareFetch
-    /// that fails has acquired no records.
+    /// Runs the handler `working`, and applies rules that are added while it waits. They are
+    /// checked before the handler continues, so a ShareFetch that fails has acquired no records.
     fn watch(self, mut working: Pending) -> Pending {
         Box::pin(async move {
-            let outcome = poll_fn(|cx| match self.judge(true) {
+            let outcome = poll_fn(|cx| match self.find_verdict(true) {
                 Some(verdict) => Poll::Ready(Err(verdict)),
                 None => working.as_mut().poll(cx).map(Ok),
             })
@@ -116,12 +119,15 @@ impl Subject {
         })
     }
 
-    /// Finds the first rule that applies, and counts the hit.
-    fn judge(&self, has_begun: bool) -> Option<Verdict> {
+    /// Finds the first rule that applies, and counts the hit. `has_begun` tells that the handler is
+    /// running.
+    fn find_verdict(&self, has_begun: bool) -> Option<Verdict> {
         let key = self.row.key;
         let client = self.call.client_id.as_deref().unwrap_or_default();
-        // A write that has begun has its effect. The rules that promise none are left for the next request.
+        // A write that has begun takes effect, so a rule that promises no effect is left for the
+        // next request.
         let can_fail = !has_begun || super::LONG_POLLS.contains(&key);
+
         for hit in self.rules.candidates(key) {
             let rule = &hit.rule;
             let is_eligible = rule.client.as_deref().is_none_or(|wanted| wanted == client)
@@ -130,12 +136,14 @@ impl Subject {
             if !is_eligible {
                 continue;
             }
+
             if rule.needs_partitions() && errors::is_incremental_fetch(self) {
                 return Some(Verdict::NeedsFullFetch);
             }
             if rule.needs_partitions() && !errors::names_target(self, rule) {
                 continue;
             }
+
             // A client that has gone would never see the fault, so it gets no hit.
             let applies = if peer::has_gone(&self.call.session) && errors::is_answered(self) {
                 rule.times.is_none()
@@ -149,13 +157,14 @@ impl Subject {
         None
     }
 
-    /// `working` is the handler, if it has begun.
+    /// Carries out `verdict`. `working` is the handler, if it has begun.
     fn apply(mut self, verdict: Verdict, working: Option<Pending>) -> Result<Pending, Refusal> {
         let Verdict::Hit(hit) = verdict else {
             return Ok(Box::pin(std::future::ready(errors::end_fetch_session(&self.call))));
         };
         let api = self.row.key.name();
         tracing::info!(rule = hit.id, api, "a rule of the test applies to a request");
+
         let session = self.call.session.clone();
         let is_new = working.is_none();
         let answer: Pending = match hit.rule.action {
@@ -183,11 +192,13 @@ impl Subject {
                 finish(self.start()).await
             }),
         };
+
         // Later Produce requests of the connection must not overtake this one, nor use up faults behind a lost answer.
         session.is_long.fetch_or(is_new, Ordering::Relaxed);
         Ok(answer)
     }
 
+    /// Sleeps for `time`, or until `goes_on` turns false or the node stops.
     async fn hold(&self, time: Duration, goes_on: impl Fn() -> bool) {
         let is_stopping = || *self.call.context.stage.lock() == Stage::Leaving;
         let began = Instant::now();

@@ -22,6 +22,8 @@ pub(crate) fn watch(stream: &Stream) -> Option<Arc<TcpStream>> {
     TcpStream::from_std(socket.into()).ok().map(Arc::new)
 }
 
+/// Whether the client of `session` has closed its connection. Always `false` on a node without
+/// faults.
 pub(super) fn has_gone(session: &Session) -> bool {
     session.watched.upgrade().is_some_and(|socket| is_closed(&socket))
 }

@@ -37,25 +37,29 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Parses the words after `fail`. The error says what is right.
+    /// Parses the words after `fail`. The error tells the user how to write the rule.
     pub fn parse(words: &[String]) -> Result<Self, String> {
         let (api, rest) = words.split_first().ok_or(USAGE)?;
-        let api = api_of(api)?;
+        let api = parse_api(api)?;
         let mut action = None;
         let mut topic = None;
         let mut client = None;
         let mut times = None;
         let mut partition = None;
+
         for word in rest {
+            // Each arm sets one option, and tells whether it was set before.
             let is_repeated = match word.split_once('=') {
                 None if word == "lose" => action.replace(Action::Lose).is_some(),
                 None if word == "drop" => action.replace(Action::Drop).is_some(),
-                Some(("error", name)) => action.replace(Action::Error(code_of(name)?)).is_some(),
+                Some(("error", name)) => {
+                    action.replace(Action::Error(parse_error_code(name)?)).is_some()
+                }
                 Some(("delay", time)) => {
                     action.replace(Action::Delay(parse_period(time)?)).is_some()
                 }
                 Some(("topic", name)) if !name.is_empty() => {
-                    topic.replace(topic_of(name)?).is_some()
+                    topic.replace(parse_topic(name)?).is_some()
                 }
                 Some(("partition", index)) => {
                     let index = index.parse::<PartitionId>().ok().filter(|index| *index >= 0);
@@ -74,6 +78,7 @@ impl Rule {
                 return Err(format!("'{word}' is one too many; {USAGE}"));
             }
         }
+
         let action = action.ok_or_else(|| format!("the rule has no action; {USAGE}"))?;
         if matches!(action, Action::Error(_)) {
             check_api(api, "error=", errors::apis(false).collect())?;
@@ -100,7 +105,8 @@ impl Rule {
         self.topic.is_some() || matches!(self.action, Action::Error(_))
     }
 
-    /// Whether this rule takes all requests of a `later` one for good, and gives them another fault.
+    /// Whether this rule takes all requests of a `later` rule for ever, and gives them another
+    /// fault.
     pub(super) fn hides(&self, later: &Self) -> bool {
         self.api == later.api
             && self.times.is_none()
@@ -120,7 +126,7 @@ fn check_api(api: ApiKey, option: &str, supported: Vec<ApiKey>) -> Result<(), St
     Err(format!("{option} does not work with {}, only with {}", api.name(), names.join(", ")))
 }
 
-fn api_of(name: &str) -> Result<ApiKey, String> {
+fn parse_api(name: &str) -> Result<ApiKey, String> {
     let mut served = ApiKey::all().filter(|key| key.is_served_by(ListenerKind::Broker));
     served.find(|key| key.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
         format!(
@@ -129,15 +135,16 @@ fn api_of(name: &str) -> Result<ApiKey, String> {
     })
 }
 
-/// A rule for a name that no topic can have would never apply, and its test would pass without the fault.
-fn topic_of(name: &str) -> Result<String, String> {
+/// Validates a topic's name. A rule for a name that no topic can have would never apply, and its
+/// test would pass without the fault.
+fn parse_topic(name: &str) -> Result<String, String> {
     if vltava_controller::names::validate(name).is_ok() {
         return Ok(name.to_owned());
     }
     Err(format!("'{name}' is not a topic; write one name, without quotes or wildcards"))
 }
 
-fn code_of(name: &str) -> Result<ErrorCode, String> {
+fn parse_error_code(name: &str) -> Result<ErrorCode, String> {
     let mut errors = ErrorCode::ALL.iter().copied().filter(|code| code.is_error());
     errors.find(|code| code.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
         format!("'{name}' is no error of Kafka's protocol; use a name such as NOT_ENOUGH_REPLICAS")

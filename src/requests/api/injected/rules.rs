@@ -46,7 +46,8 @@ impl Hit {
         self.counter.exists()
     }
 
-    /// Counts the hit. False if another request has taken the last, or the rule has just been removed.
+    /// Counts the hit. Returns `false` if another request has taken the last hit, or the rule has
+    /// just been removed.
     pub(super) fn count(&self) -> bool {
         let number = OpenOptions::new().append(true).open(&self.counter).and_then(|mut counter| {
             counter.write_all(b".")?;
@@ -73,60 +74,65 @@ impl Rules {
 
     /// Adds a rule, with an id that was never used in this directory.
     pub fn add(&self, id: u64, rule: &Rule) -> io::Result<()> {
-        if let Some((_, older)) = self.all().find(|(_, older)| older.hides(rule)) {
+        if let Some((_, older)) = self.read_rules().find(|(_, older)| older.hides(rule)) {
             return Err(io::Error::other(format!(
                 "the rule would never apply, because '{}' takes its requests; first: fail none",
                 older.words.join(" ")
             )));
         }
-        let mut all: Vec<_> = self.all().map(|(id, rule)| (id, rule.words)).collect();
-        if all.len() >= RULES_MAX {
+
+        let mut rules: Vec<_> = self.read_rules().map(|(id, rule)| (id, rule.words)).collect();
+        if rules.len() >= RULES_MAX {
             let why = format!("there are {RULES_MAX} rules already; remove them with: fail none");
             return Err(io::Error::other(why));
         }
-        all.push((id, rule.words.clone()));
+        rules.push((id, rule.words.clone()));
         File::create(self.counter(id))?;
-        self.store(&all)
+        self.store(&rules)
     }
 
     /// Removes all rules.
     pub fn clear(&self) -> io::Result<()> {
-        let mut removed = self.all();
+        let mut removed = self.read_rules();
         self.store(&[])?;
         removed.try_for_each(|(id, _)| fs::remove_file(self.counter(id)))
     }
 
     /// All rules with their hits, the oldest first.
     pub fn list(&self) -> io::Result<Vec<Listed>> {
-        let listed = |(id, rule): (u64, Rule)| {
-            // Nodes that race for the last hit all append a byte.
-            let hits = fs::metadata(self.counter(id))?.len().min(rule.times.unwrap_or(u64::MAX));
-            Ok(Listed { id, text: rule.words.join(" "), hits })
-        };
-        self.all().map(listed).collect()
+        self.read_rules()
+            .map(|(id, rule)| {
+                // Nodes that race for the last hit all append a byte.
+                let hits =
+                    fs::metadata(self.counter(id))?.len().min(rule.times.unwrap_or(u64::MAX));
+                Ok(Listed { id, text: rule.words.join(" "), hits })
+            })
+            .collect()
     }
 
     /// The rules for `api` that have hits left, the oldest first.
     pub(super) fn candidates(&self, api: ApiKey) -> impl Iterator<Item = Hit> {
-        let all: Vec<_> = self.all().collect();
-        let newest = all.last().map_or(0, |(id, _)| *id);
-        all.into_iter().filter(move |(_, rule)| rule.api == api).filter_map(move |(id, rule)| {
+        let rules: Vec<_> = self.read_rules().collect();
+        let newest = rules.last().map_or(0, |(id, _)| *id);
+        rules.into_iter().filter(move |(_, rule)| rule.api == api).filter_map(move |(id, rule)| {
             let counter = self.counter(id);
             let hits = fs::metadata(&counter).ok()?.len();
             rule.times.is_none_or(|times| hits < times).then_some(Hit { id, rule, counter, newest })
         })
     }
 
-    fn all(&self) -> impl Iterator<Item = (u64, Rule)> + use<> {
+    /// Reads the rules with their ids from the disk, the oldest first.
+    fn read_rules(&self) -> impl Iterator<Item = (u64, Rule)> + use<> {
         // The list does not exist before the first rule.
         let bytes = fs::read(self.dir.join("rules")).unwrap_or_default();
-        let all: Vec<(u64, Vec<String>)> = serde_json::from_slice(&bytes).unwrap_or_default();
-        all.into_iter().filter_map(|(id, words)| Some((id, Rule::parse(&words).ok()?)))
+        let rules: Vec<(u64, Vec<String>)> = serde_json::from_slice(&bytes).unwrap_or_default();
+        rules.into_iter().filter_map(|(id, words)| Some((id, Rule::parse(&words).ok()?)))
     }
 
-    fn store(&self, all: &[(u64, Vec<String>)]) -> io::Result<()> {
+    /// Replaces the list of rules atomically.
+    fn store(&self, rules: &[(u64, Vec<String>)]) -> io::Result<()> {
         let next = self.dir.join("rules.next");
-        fs::write(&next, serde_json::to_vec(all)?)?;
+        fs::write(&next, serde_json::to_vec(rules)?)?;
         fs::rename(next, self.dir.join("rules"))
     }
 

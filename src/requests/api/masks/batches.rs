@@ -49,6 +49,7 @@ impl Default for Bounds {
 #[derive(Default)]
 pub(super) struct Rewritten {
     pub(super) bytes: Vec<u8>,
+    /// The decompressed size of the stored batches that were read.
     pub(super) unpacked: usize,
     /// The reason why the next batch cannot be served.
     pub(super) stop: Option<ApiError>,
@@ -77,11 +78,12 @@ pub(super) fn rewrite<'m>(
     let mut work =
         Work { masker, parts, key: Vec::new(), value: Vec::new(), unpacked: 0, is_changed: false };
     let mut offsets = 0;
+
     for batch in split(stored) {
         let masked = batch.map_err(corrupt).and_then(|batch| {
             done.stop_offset = batch.header().base_offset;
             work.masker.set_origin(origin_of(batch.header().base_offset));
-            Ok((batch, work.batch(&batch)?))
+            Ok((batch, work.mask_batch(&batch)?))
         });
         let (batch, changed) = match masked {
             Ok(masked) => masked,
@@ -90,7 +92,9 @@ pub(super) fn rewrite<'m>(
                 break;
             }
         };
+
         let bytes = changed.as_deref().unwrap_or(batch.bytes());
+        // The first batch is taken whatever its size.
         if !done.bytes.is_empty() && done.bytes.len() + bytes.len() > bounds.bytes_max {
             break;
         }
@@ -100,6 +104,7 @@ pub(super) fn rewrite<'m>(
             break;
         }
     }
+
     let problem = work.masker.problem().map(str::to_owned);
     Rewritten { unpacked: work.unpacked, has_missed: work.masker.has_missed(), problem, ..done }
 }
@@ -108,12 +113,47 @@ fn corrupt(error: RecordsError) -> ApiError {
     ApiError::new(ErrorCode::CorruptMessage, error.to_string())
 }
 
-/// Whether `objects` holds for any header with this name, or they are too many to try.
-fn any_id(record: &Record<'_>, name: &str, mut objects: impl FnMut(&[u8]) -> bool) -> bool {
-    let ids = record.headers.filter(|it| it.key == name.as_bytes()).filter_map(|it| it.value);
-    ids.enumerate().any(|(at, id)| at == IDS_MAX || objects(id))
+/// Whether `is_unsafe` holds for the schema id in any header called `name`. Too many such headers
+/// count as unsafe too.
+fn has_unsafe_id(
+    record: &Record<'_>,
+    name: &str,
+    mut is_unsafe: impl FnMut(&[u8]) -> bool,
+) -> bool {
+    record
+        .headers
+        .filter(|header| header.key == name.as_bytes())
+        .filter_map(|header| header.value)
+        .enumerate()
+        .any(|(index, id)| index == IDS_MAX || is_unsafe(id))
 }
 
+/// The schema ids in the headers of a record. Of several headers with the same name, the last one
+/// counts.
+#[derive(Default)]
+struct HeaderIds<'a> {
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+    /// Whether the key or the value has further ids before the last one, by which another reader
+    /// might decode it.
+    has_earlier: bool,
+}
+
+impl<'a> HeaderIds<'a> {
+    fn read(record: &Record<'a>) -> Self {
+        let mut ids = Self::default();
+        for header in record.headers {
+            if header.key == KEY_HEADER.as_bytes() {
+                ids.has_earlier |= std::mem::replace(&mut ids.key, header.value).is_some();
+            } else if header.key == VALUE_HEADER.as_bytes() {
+                ids.has_earlier |= std::mem::replace(&mut ids.value, header.value).is_some();
+            }
+        }
+        ids
+    }
+}
+
+/// The state of one rewrite, with the buffers that its records reuse.
 struct Work<'a, 'm> {
     masker: &'a mut Masker<'m>,
     parts: &'a Parts,
@@ -121,38 +161,42 @@ struct Work<'a, 'm> {
     key: Vec<u8>,
     /// The masked value of the current record.
     value: Vec<u8>,
+    /// The decompressed bytes so far.
     unpacked: usize,
     /// Whether a record of the current batch has changed.
     is_changed: bool,
 }
 
 impl Work<'_, '_> {
-    /// The masked form of `batch`; none if it has nothing to hide.
-    fn batch(&mut self, batch: &Batch<'_>) -> Result<Option<Bytes>, ApiError> {
+    /// Returns the masked form of `batch`, or `None` if it has nothing to hide.
+    fn mask_batch(&mut self, batch: &Batch<'_>) -> Result<Option<Bytes>, ApiError> {
         let header = batch.header();
         self.unpacked += BatchHeader::SIZE;
-        // The reader cannot notice damage behind a new checksum, or one that has made records look like a marker.
+        // Check the CRC here. The reader could not notice damage behind a new checksum, nor damage
+        // that has made records look like a marker.
         batch.check_crc().map_err(corrupt)?;
         if header.is_control() || header.records_count == 0 {
             return Ok(None);
         }
+
         let codec = header.codec().map_err(corrupt)?;
         // The batch is packed again for each reader, so speed counts for more than size.
         let level = (codec == Codec::Zstd).then_some(1);
         let mut builder = BatchBuilder::like(header, Compression { codec, level })
             .last_offset(header.last_offset());
         self.is_changed = false;
+
         match batch.payload(UNPACKED_BYTES_MAX) {
             Ok(payload) => {
                 for record in payload.records() {
-                    self.record(&record.map_err(corrupt)?, &mut builder)?;
+                    self.mask_record(&record.map_err(corrupt)?, &mut builder)?;
                 }
             }
             // Slower, but needs memory for one record only.
             Err(RecordsError::TooMuch(_)) => {
                 let mut records = batch.stream(i32::MAX as usize).map_err(corrupt)?;
                 while let Some(record) = records.next_record().map_err(corrupt)? {
-                    self.record(&record, &mut builder)?;
+                    self.mask_record(&record, &mut builder)?;
                 }
             }
             Err(error) => return Err(corrupt(error)),
@@ -160,7 +204,7 @@ impl Work<'_, '_> {
         Ok(self.is_changed.then(|| builder.build()))
     }
 
-    /// The error at a record that the masker does not serve.
+    /// The error for a record that the masker does not serve.
     fn refusal(&self) -> ApiError {
         let why =
             "a key has a field with a hidden tag, or is not in masked.except, and has no pseudonym";
@@ -170,42 +214,27 @@ impl Work<'_, '_> {
         }
     }
 
-    fn record(&mut self, record: &Record<'_>, builder: &mut BatchBuilder) -> Result<(), ApiError> {
+    /// Appends the masked form of `record` to `builder`. A changed record gets a header that says
+    /// what was masked.
+    fn mask_record(
+        &mut self,
+        record: &Record<'_>,
+        builder: &mut BatchBuilder,
+    ) -> Result<(), ApiError> {
         self.unpacked += record.size_in_bytes;
         if builder.size_so_far() > BATCH_BYTES_MAX {
             let why = format!("a masked batch would have more than {BATCH_BYTES_MAX} bytes");
             return Err(ApiError::new(ErrorCode::MessageTooLarge, why));
         }
-        let mut key_id = None;
-        let mut value_id = None;
-        let mut has_earlier_ids = false;
-        for header in record.headers {
-            if header.key == KEY_HEADER.as_bytes() {
-                has_earlier_ids |= std::mem::replace(&mut key_id, header.value).is_some();
-            } else if header.key == VALUE_HEADER.as_bytes() {
-                has_earlier_ids |= std::mem::replace(&mut value_id, header.value).is_some();
-            }
-        }
-        let is_key_changed = self.key(record, key_id, has_earlier_ids)?;
-        self.value.clear();
-        let mut masked = match record.value {
-            None => Masked::Same,
-            Some(value) if value.len() > VALUE_BYTES_MAX => Masked::Emptied,
-            Some(value) => self.masker.value(value_id, value, &mut self.value),
-        };
-        if has_earlier_ids
-            && let (Masked::Same | Masked::Changed, Some(last), Some(data)) =
-                (masked, value_id, record.value)
-        {
-            let served = if masked == Masked::Same { data } else { &self.value };
-            if any_id(record, VALUE_HEADER, |id| self.masker.header_objects(id, last, data, served))
-            {
-                masked = Masked::Emptied;
-            }
-        }
-        // The mark must not tell whether a record had an unlisted header.
-        let is_more = is_key_changed || self.parts.headers != Approval::All;
-        let (value, extent): (_, &[u8]) = match (masked, is_more) {
+
+        let ids = HeaderIds::read(record);
+        let is_key_changed = self.mask_key(record, ids.key, ids.has_earlier)?;
+        let masked = self.mask_value(record, ids.value, ids.has_earlier);
+
+        // With a list of allowed headers every record counts as changed, or the mark would tell
+        // whether a record had an unlisted header.
+        let is_more_than_value = is_key_changed || self.parts.headers != Approval::All;
+        let (value, extent): (_, &[u8]) = match (masked, is_more_than_value) {
             (Masked::Same, false) => {
                 builder.append_record(record);
                 return Ok(());
@@ -218,10 +247,11 @@ impl Work<'_, '_> {
             (Masked::Withheld, _) if self.parts.marks_withheld => (Some(&[][..]), tables::WITHHELD),
             (Masked::Withheld, _) => return Err(self.refusal()),
         };
+
         let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(extent) };
-        let others = record
-            .headers
-            .filter(|it| it.key != mark.key && (!is_more || self.parts.shows_header(it.key)));
+        let others = record.headers.filter(|header| {
+            header.key != mark.key && (!is_more_than_value || self.parts.shows_header(header.key))
+        });
         let headers: SmallVec<[RecordHeader<'_>; 8]> = others.chain([mark]).collect();
         let key = if is_key_changed { Some(&self.key[..]) } else { record.key };
         builder.append_changed(record, [key, value], &headers);
@@ -229,8 +259,43 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Whether the record's key is replaced by [`Self::key`]. `id` is the last header with its schema id.
-    fn key(
+    /// Masks the record's value. If the result is `Changed`, the new value is in `self.value`. `id`
+    /// is the last header with the value's schema id.
+    fn mask_value(
+        &mut self,
+        record: &Record<'_>,
+        id: Option<&[u8]>,
+        has_earlier_ids: bool,
+    ) -> Masked {
+        self.value.clear();
+        let Some(data) = record.value else { return Masked::Same };
+        if data.len() > VALUE_BYTES_MAX {
+            return Masked::Emptied;
+        }
+        let masked = self.masker.value(id, data, &mut self.value);
+
+        // A reader could decode the value by one of the earlier ids, so it must be safe under those
+        // too.
+        if has_earlier_ids
+            && matches!(masked, Masked::Same | Masked::Changed)
+            && let Some(last) = id
+        {
+            let served = if masked == Masked::Same { data } else { &self.value };
+            if has_unsafe_id(record, VALUE_HEADER, |id| {
+                self.masker.header_objects(id, last, data, served)
+            }) {
+                return Masked::Emptied;
+            }
+        }
+        masked
+    }
+
+    /// Returns whether the record's key is replaced by its pseudonyms, which are then in
+    /// `self.key`. `id` is the last header with the key's schema id.
+    ///
+    /// # Errors
+    /// The key has something to hide, and no pseudonym for it. A key is never emptied.
+    fn mask_key(
         &mut self,
         record: &Record<'_>,
         id: Option<&[u8]>,
@@ -238,26 +303,31 @@ impl Work<'_, '_> {
     ) -> Result<bool, ApiError> {
         let Some(key) = record.key else { return Ok(false) };
         self.key.clear();
+
+        // A key without a schema is replaced as a whole.
         if let Some(tag) = self.parts.key_tag {
             let pseudonyms = self.masker.pseudonyms(tag);
-            match key
-                .try_into()
-                .ok()
-                .filter(|_| self.parts.are_keys_numbers)
-                .map(i64::from_be_bytes)
+            if self.parts.are_keys_numbers
+                && let Ok(bytes) = key.try_into()
             {
-                Some(number) => self.key.extend(pseudonyms.number(number.into()).to_be_bytes()),
-                None => self.key.extend(pseudonyms.text(key)),
+                let number = i64::from_be_bytes(bytes);
+                self.key.extend(pseudonyms.number(number.into()).to_be_bytes());
+            } else {
+                self.key.extend(pseudonyms.text(key));
             }
             return Ok(true);
         }
+
         let is_hidden =
             self.masker.key_is_hidden(id, key) || self.parts.fields.keys != Approval::All;
-        let objects =
-            |other: &[u8]| Some(other) != id && self.masker.earlier_key_is_hidden(other, key);
-        if (has_earlier_ids && any_id(record, KEY_HEADER, objects))
-            || (is_hidden && !self.masker.key(id, key, &mut self.key))
+        if has_earlier_ids
+            && has_unsafe_id(record, KEY_HEADER, |other| {
+                Some(other) != id && self.masker.earlier_key_is_hidden(other, key)
+            })
         {
+            return Err(self.refusal());
+        }
+        if is_hidden && !self.masker.key(id, key, &mut self.key) {
             return Err(self.refusal());
         }
         Ok(is_hidden)

@@ -1,4 +1,5 @@
-//! A topic's pseudonyms and its list of what readers get, from its settings and the broker's master keys.
+//! A topic's pseudonyms and its list of the fields that readers may get, from its settings and the
+//! broker's master keys.
 
 use std::time::Duration;
 
@@ -21,10 +22,13 @@ const NOTE_MAX: Duration = Duration::from_secs(1);
 /// How one reader gets the parts of a topic's records.
 #[derive(Default)]
 pub(super) struct Parts {
+    /// The pseudonyms, and the fields of keys and values that may be shown.
     pub(super) fields: Details,
     /// The tag of keys without a schema, as an index of [`Details::pseudonyms`].
     pub(super) key_tag: Option<usize>,
+    /// Whether keys without a schema are numbers of eight bytes, whose pseudonyms are numbers too.
     pub(super) are_keys_numbers: bool,
+    /// The headers that may be shown.
     pub(super) headers: Approval,
     /// Whether a value that cannot be masked yet is served empty, and marked so that the reader can wait for it.
     pub(super) marks_withheld: bool,
@@ -32,22 +36,27 @@ pub(super) struct Parts {
 
 impl Parts {
     /// The parts for a reader who may not see the tags `hidden`. The error says why that reader must wait.
-    pub(super) async fn of(
+    pub(super) async fn for_reader(
         context: &Context,
         settings: &ConfigMap,
         hidden: &[String],
     ) -> Result<Self, String> {
         let mut tags = listed(settings, PSEUDONYM_TAGS);
-        tags.retain(|tag| hidden.iter().any(|it| it == tag));
+        tags.retain(|tag| hidden.iter().any(|hidden_tag| hidden_tag == tag));
         let approval = match listed(settings, EXCEPT) {
             items if items.is_empty() => Approval::All,
             items => Approval::Paths(items.into_iter().map(str::to_owned).collect()),
         };
+
         let key_tag = listed(settings, KEY_TAG).pop();
         let keys = approval.of("key");
         let keys = if keys.is_listed() || key_tag.is_some() { Approval::All } else { keys };
-        let pseudonyms =
-            if tags.is_empty() { Vec::new() } else { keys_of(context, settings, &tags).await? };
+
+        let pseudonyms = if tags.is_empty() {
+            Vec::new()
+        } else {
+            derive_pseudonym_keys(context, settings, &tags).await?
+        };
         Ok(Self {
             fields: Details { pseudonyms, keys, values: approval.of("value") },
             key_tag: tags.iter().position(|tag| Some(*tag) == key_tag),
@@ -57,20 +66,26 @@ impl Parts {
         })
     }
 
+    /// Whether the reader gets the header `name` of a record whose key or headers are masked.
     pub(super) fn shows_header(&self, name: &[u8]) -> bool {
+        // The pseudonym of a whole key has no schema.
+        if name == KEY_HEADER.as_bytes() {
+            return self.key_tag.is_none();
+        }
         match &self.headers {
-            // The pseudonym of a whole key has no schema.
-            _ if name == KEY_HEADER.as_bytes() => self.key_tag.is_none(),
-            Approval::Paths(all) => {
-                name == VALUE_HEADER.as_bytes() || all.iter().any(|it| it.as_bytes() == name)
+            Approval::Paths(listed) => {
+                name == VALUE_HEADER.as_bytes() || listed.iter().any(|path| path.as_bytes() == name)
             }
             Approval::All => true,
         }
     }
 }
 
-/// The key of each tag, if this broker has the secret that the cluster has used so far.
-async fn keys_of(
+/// Derives the key for the pseudonyms of each tag from the topic's secret.
+///
+/// All brokers must make the same pseudonyms. So the secret's fingerprint is stored in the metadata
+/// at its first use, and a broker with another secret gets an error.
+async fn derive_pseudonym_keys(
     context: &Context,
     settings: &ConfigMap,
     tags: &[&str],
@@ -81,31 +96,34 @@ async fn keys_of(
     let masters = context.logs.as_ref().ok_or("this node is no broker")?.master_keys();
     let fingerprint = || {
         let digest = masters.derive(secret, "fingerprint")?;
-        Ok::<_, String>(u64::from_be_bytes(std::array::from_fn(|at| digest[at])).to_string())
+        Ok::<_, String>(u64::from_be_bytes(std::array::from_fn(|index| digest[index])).to_string())
     };
-    let known = || context.image().configs.copies().get(&secret_key(secret)).cloned();
-    if known().is_none() {
+    let stored_fingerprint = || context.image().configs.copies().get(&secret_key(secret)).cloned();
+
+    if stored_fingerprint().is_none() {
         let report =
             resource_with((REPORT, secret), "secret", [("fingerprint", Some(fingerprint()?))]);
         let noting = async {
             drop(context.controller.send(alter_request(vec![report])).await);
-            drop(context.shown.subscribe().wait_for(|_| known().is_some()).await);
+            drop(context.shown.subscribe().wait_for(|_| stored_fingerprint().is_some()).await);
         };
         timeout(NOTE_MAX, noting)
             .await
             .map_err(|_| "the controller has not stored the secret's fingerprint yet")?;
     }
-    let key = |tag: &&str| {
-        Ok((
-            (*tag).to_owned(),
-            masters.derive(secret, &format!("pseudonym {}", tag.to_ascii_lowercase()))?,
-        ))
-    };
-    // The file may change at any moment.
+
+    // The file of master keys may change at any moment, so compare its fingerprint before and
+    // after.
     let before = fingerprint()?;
-    let keys = tags.iter().map(key).collect();
+    let keys = tags
+        .iter()
+        .map(|tag| {
+            let key = masters.derive(secret, &format!("pseudonym {}", tag.to_ascii_lowercase()))?;
+            Ok(((*tag).to_owned(), key))
+        })
+        .collect();
     let after = fingerprint()?;
-    if before == after && known() == Some(after) {
+    if before == after && stored_fingerprint() == Some(after) {
         keys
     } else {
         Err(format!(

@@ -1,7 +1,7 @@
 //! The checks of requests that could uncover masked fields: changes of a topic's settings, and of the schemas topic.
 //!
-//! The controller decides about settings (`controller::masks`), because only it knows the topic's present tags. It
-//! cannot ask for rights, so a request brings them along.
+//! The controller decides about settings (`controller::masks`), because only it knows the topic's
+//! current tags. It cannot check permissions itself, so a request brings their results along.
 
 use crate::api::context::{Call, Context};
 use crate::api::permissions::{self, Permission};
@@ -22,12 +22,13 @@ pub(in crate::api) struct Change<'a> {
     pub(in crate::api) keys: Vec<&'a str>,
     /// Its value for `masked.tags`.
     pub(in crate::api) tags: Option<&'a str>,
-    /// Whether it deletes all others.
+    /// Whether it deletes all settings that it does not name.
     pub(in crate::api) replaces: bool,
 }
 
-/// The tags that the changes might lift, and that the caller may see, as names of resources.
-/// And the topics that might get a table, and that the caller may read.
+/// Checks the permissions that the controller needs to decide about `changes`. Returns the
+/// resources that the caller may read, of two kinds: tags whose masks the changes might lift, and
+/// topics that might get a table.
 pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
     let image = call.context.image();
     let mut visible = Vec::new();
@@ -37,18 +38,22 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
         {
             visible.push(change.name.to_owned());
         }
-        let none = ConfigMap::new();
-        let settings = image.configs.topic(change.name).map_or(&none, |it| &**it);
-        let stored = settings.keys().map(String::as_str);
-        let dropped = stored.filter(|key| change.replaces && *key != masks::MASKED_TAGS);
+
+        let no_settings = ConfigMap::new();
+        let settings =
+            image.configs.topic(change.name).map_or(&no_settings, |settings| &**settings);
+        let dropped = settings
+            .keys()
+            .map(String::as_str)
+            .filter(|key| change.replaces && *key != masks::MASKED_TAGS);
         if !change.keys.iter().copied().chain(dropped).any(masks::can_uncover) {
             continue;
         }
+
         // The pseudonyms of a new tag need the right to it.
-        let new = change.tags.filter(|_| change.keys.contains(&masks::PSEUDONYM_TAGS));
-        for tag in
-            masks::tags_in(settings).chain(list_items(new.unwrap_or_default()).take(NEW_TAGS_MAX))
-        {
+        let sets_pseudonyms = change.keys.contains(&masks::PSEUDONYM_TAGS);
+        let new_tags = if sets_pseudonyms { change.tags.unwrap_or_default() } else { "" };
+        for tag in masks::tags_in(settings).chain(list_items(new_tags).take(NEW_TAGS_MAX)) {
             if call.may_see_tag(&permissions::LIFT_TAG, tag, change.name).await {
                 visible.push(tag_resource(tag, change.name));
             }
@@ -57,28 +62,32 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
     visible
 }
 
-/// Refuses a change that could lift a mask, unless the active controller checks that. One of Kafka can be a voter
-/// although its registration is refused.
+/// Refuses a change that could lift a mask, unless the active controller checks such changes. A
+/// controller of Kafka does not, and it can be a voter although its registration is refused.
 pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Result<(), ApiError> {
     let context = &call.context;
     let image = call.context.image();
     let Some(leader) = context.quorum.leader_and_epoch().leader_id else { return Ok(()) };
-    let names = |is_meant: fn(&str) -> bool| change.keys.iter().any(|key| is_meant(key));
-    let can_lift = || match change.kind {
+    if leader == context.node_id || support::MASKS.is_on_controller(&image, leader) {
+        return Ok(());
+    }
+
+    let can_lift = match change.kind {
         ResourceType::TOPIC => {
-            (change.replaces || names(masks::can_uncover))
+            (change.replaces || change.keys.iter().copied().any(masks::can_uncover))
                 && masks::settings_of(&image, change.name).is_some()
         }
-        // These settings have the duplicates of the topics' tags.
+        // The brokers' default settings have the duplicates of the topics' tags.
         ResourceType::BROKER if change.name.is_empty() => {
-            (change.replaces || names(own_settings::is_reserved))
+            (change.replaces || change.keys.iter().copied().any(own_settings::is_reserved))
                 && masks::masked_topics(&image).next().is_some()
         }
         _ => false,
     };
-    if leader == context.node_id || support::MASKS.is_on_controller(&image, leader) || !can_lift() {
+    if !can_lift {
         return Ok(());
     }
+
     let why = format!(
         "This change could uncover masked fields, and the active controller {leader} cannot check that: it runs \
          Apache Kafka or an earlier Vltava, or has no authorizer."
@@ -88,11 +97,11 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
 
 impl Call {
     fn is_schemas_topic(&self, topic: &str) -> bool {
-        self.is_guarded() && topic == self.context.config.load().schema_registry_topic()
+        self.has_authorizer() && topic == self.context.config.load().schema_registry_topic()
     }
 
-    /// Fails if `topic` is the schemas topic and the caller may not see all masked fields: its records can remove any
-    /// tag.
+    /// Fails if `topic` is the schemas topic and the caller may not see all masked fields. Whoever
+    /// can change the schemas can remove any tag from them.
     pub async fn check_schemas_topic(
         &self,
         permission: &Permission,
@@ -114,7 +123,8 @@ impl Call {
         if !self.is_schemas_topic(topic) {
             return Ok(());
         }
-        let (topics, permission) = (self.context.guarded_topics(), &permissions::PRODUCE_SCHEMAS);
+        let topics = self.context.guarded_topics();
+        let permission = &permissions::PRODUCE_SCHEMAS;
         let sees_all = all_tags(&topics)
             .all(|(tag, masked)| self.may_see_tag(permission, tag, masked).known() == Some(true));
         if sees_all { Ok(()) } else { Err(permission.error) }

@@ -1,8 +1,8 @@
 //! Masked fields: a reader without the right to a topic's tag gets the fields with that tag blank.
 //!
 //! ```text
-//! Fetch, ShareFetch ─► mask_of: the hidden tags ─► apply: a recent registry, a thread ─► batches: the new batches
-//! dead letters      ─► with_all_masked ────────────┘
+//! Fetch, ShareFetch ─► mask_for: the hidden tags ─► apply: a recent registry, a thread ─► batches: the new batches
+//! dead letters      ─► with_all_masked ─────────────┘
 //! ```
 //!
 //! `vltava_registry` masks one value. `origins` says which records have the schema ids of a mirror's source. `guards`
@@ -53,11 +53,11 @@ use vltava_registry::{MaskedTopic, Masks, Strategy};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging::LogRateLimit;
 
-/// The error while records cannot be masked for a reason that passes. Clients retry it.
+/// The error while records cannot be masked for a temporary reason. Clients retry after it.
 pub(super) const WITHHELD: ErrorCode = ErrorCode::ReplicaNotAvailable;
 /// The most bytes that are unpacked for one response, plus one batch.
 pub(super) const UNPACKED_BYTES_MAX: usize = 16 << 20;
-/// Of a larger read, only the batches within the bounds are loaded.
+/// Of a read that is larger than this, only the batches within the bounds are loaded into memory.
 const LOADED_WHOLE_MAX: usize = 2 << 20;
 
 static BEHIND: LogRateLimit = LogRateLimit::new();
@@ -67,9 +67,11 @@ static REFUSED: LogRateLimit = LogRateLimit::new();
 /// The fields of one topic that one reader may not see.
 pub(super) struct Mask {
     topic: String,
+    /// The tags whose fields are masked.
     hidden: Vec<String>,
-    /// For keys and for values.
+    /// The strategies that name the subjects of keys and of values.
     strategies: [Strategy; 2],
+    /// The cluster from which the topic is or was mirrored, whose schema ids its records may have.
     source: Option<Source>,
     /// The topic's settings, if it has pseudonyms or lists what readers get.
     details: Option<ConfigMap>,
@@ -97,14 +99,15 @@ impl Call {
         tag: &str,
         topic: &str,
     ) -> Decision<bool> {
-        match self.is_guarded() {
-            true => self.may(permission, &tag_resource(tag, topic)),
-            false => Decision::Known(false),
+        if !self.has_authorizer() {
+            return Decision::Known(false);
         }
+        self.may(permission, &tag_resource(tag, topic))
     }
 
-    /// The caller's mask for a topic; none if it may see all. Fails if the topic has just been deleted.
-    pub(super) async fn mask_of(
+    /// Checks the caller's permission for each masked tag of a topic, and returns its mask, or
+    /// `None` if it may see all fields. Fails if the topic has just been deleted.
+    pub(super) async fn mask_for(
         &self,
         permission: &Permission,
         id: TopicId,
@@ -112,10 +115,13 @@ impl Call {
         let image = self.context.image();
         let topic = image.topics.name(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let Some(settings) = masks::settings_of(&image, topic) else { return Ok(None) };
+
         let mut hidden = Vec::new();
         for tag in masks::tags_in(settings) {
+            // A table gets only the tags that the topic's settings unmask for it, whatever its
+            // broker may do.
             let may_see = if self.is_table_writer() {
-                unmasked_in(settings).any(|it| it == tag)
+                unmasked_in(settings).any(|unmasked| unmasked == tag)
                     && self.may_cluster(&permissions::FETCH_AS_FOLLOWER).await
             } else {
                 self.may_see_tag(permission, tag, topic).await
@@ -124,13 +130,16 @@ impl Call {
                 hidden.push(tag.to_owned());
             }
         }
+        if hidden.is_empty() {
+            return Ok(None);
+        }
+
         let is_for_table = self.is_table_writer() && LAST_VALUES.broker_without(&image).is_none();
-        let mask = (!hidden.is_empty()).then(|| Mask::new(&image, id, (topic, settings), hidden));
-        Ok(mask.map(|mask| Arc::new(Mask { is_for_table, ..mask })))
+        Ok(Some(Arc::new(Mask { is_for_table, ..Mask::new(&image, id, topic, settings, hidden) })))
     }
 }
 
-/// The first of a partition's `batches`, with all of its tags masked: for a copy whose readers are unknown.
+/// Masks all tags in the first of a partition's `batches`, for a copy whose readers are unknown.
 pub async fn with_all_masked(
     context: &Context,
     id: TopicIdPartition,
@@ -140,9 +149,9 @@ pub async fn with_all_masked(
     let topic = image.topics.name(id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let Some(settings) = masks::settings_of(&image, topic) else { return Ok(batches) };
     let hidden = masks::tags_in(settings).map(str::to_owned).collect();
-    let mask = Arc::new(Mask::new(&image, id.topic_id, (topic, settings), hidden));
+    let mask = Arc::new(Mask::new(&image, id.topic_id, topic, settings, hidden));
     let slices = vec![RecordsSlice::in_memory(batches)];
-    Ok(mask.apply(context, None, (id, slices), Bounds::default()).await?.batches)
+    Ok(mask.apply(context, None, id, slices, Bounds::default()).await?.batches)
 }
 
 /// A topic's strategies for the subjects of keys and of values.
@@ -158,11 +167,12 @@ impl Mask {
     fn new(
         image: &Image,
         id: TopicId,
-        (topic, settings): (&str, &ConfigMap),
+        topic: &str,
+        settings: &ConfigMap,
         hidden: Vec<String>,
     ) -> Self {
         let strategies = strategies(settings);
-        let source = Source::of(image, id);
+        let source = Source::find(image, id);
         let details = masks::has_details(settings).then(|| settings.clone());
         Self { topic: topic.to_owned(), details, hidden, strategies, source, is_for_table: false }
     }
@@ -175,30 +185,36 @@ impl Mask {
         self: &Arc<Self>,
         context: &Context,
         meter: Option<&Meter>,
-        (id, slices): (TopicIdPartition, Vec<RecordsSlice>),
+        id: TopicIdPartition,
+        slices: Vec<RecordsSlice>,
         bounds: Bounds,
     ) -> Result<Served, ErrorCode> {
         let store = &context.schemas;
         let slices = Arc::new(slices);
         let parts = match &self.details {
-            Some(settings) => match Box::pin(Parts::of(context, settings, &self.hidden)).await {
-                Ok(parts) => parts,
-                Err(why) => {
-                    let stop = Some(ApiError::new(WITHHELD, why));
-                    return self.finish(
-                        context,
-                        id,
-                        Rewritten { stop, stop_offset: -1, ..Rewritten::default() },
-                    );
-                }
-            },
-            None => Parts::default(),
+            Some(settings) => Box::pin(Parts::for_reader(context, settings, &self.hidden)).await,
+            None => Ok(Parts::default()),
         };
-        // A mirror's source settles each doubt, however long it is away.
+        let parts = match parts {
+            Ok(parts) => parts,
+            Err(why) => {
+                let stop = Some(ApiError::new(WITHHELD, why));
+                return self.finish(
+                    context,
+                    id,
+                    Rewritten { stop, stop_offset: -1, ..Rewritten::default() },
+                );
+            }
+        };
+        // A table may get a marked, empty value and go on. Not in a mirrored topic: its source
+        // settles each doubt, however long it is away.
         let marks_withheld = self.is_for_table && self.source.is_none();
         let parts = Arc::new(Parts { marks_withheld, ..parts });
-        // Before the state is taken, so that it has the schemas which have settled these offsets.
+        // Read before the registry's state is taken, so that the state has the schemas that settled
+        // these offsets.
         let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
+
+        // Masks the batches on another thread, with the given state of the registry.
         let attempt = async |loaded: Arc<Loaded>| {
             let slot = store.mask_slots.clone().acquire_owned().await;
             let mask = self.clone();
@@ -208,7 +224,7 @@ impl Mask {
             let working = spawn_blocking(move || {
                 let _slot = slot;
                 let began = Instant::now();
-                (mask.rewrite((&plans, &parts), &loaded, &slices, bounds, ends), began.elapsed())
+                (mask.rewrite(&plans, &parts, &loaded, &slices, bounds, ends), began.elapsed())
             });
             let (done, spent): (_, Duration) =
                 working.await.map_err(|_| ErrorCode::UnknownServerError)?;
@@ -220,34 +236,39 @@ impl Mask {
                 error.code()
             })
         };
-        let recent = store.recent().await.ok_or_else(|| self.behind(context, id))?;
+
+        let recent = store.recent().await.ok_or_else(|| self.report_stale_registry(context, id))?;
         let mut done = attempt(recent.clone()).await?;
         if done.has_missed {
             // The schema may have been registered a moment ago, on another broker.
-            let latest = store.confirm().await.ok_or_else(|| self.behind(context, id))?;
+            let latest =
+                store.confirm().await.ok_or_else(|| self.report_stale_registry(context, id))?;
             if (latest.topic, latest.next) != (recent.topic, recent.next) {
                 done = attempt(latest).await?;
             }
         }
-        if let Some((source, stop)) = self.source.as_ref().zip(done.stop.as_ref())
-            && stop.code == WITHHELD
+
+        if let Some(source) = &self.source
+            && done.stop.as_ref().is_some_and(|stop| stop.code == WITHHELD)
         {
             source.ask(context, id);
         }
         self.finish(context, id, done)
     }
 
-    /// Waits for the disk, and may parse schemas.
+    /// Loads the batches and masks them. Waits for the disk, and may parse schemas, so it runs on
+    /// the blocking pool.
     fn rewrite(
         &self,
-        (plans, parts): (&Masks, &Parts),
+        plans: &Masks,
+        parts: &Parts,
         loaded: &Loaded,
         slices: &[RecordsSlice],
         bounds: Bounds,
         ends: Ends,
     ) -> Result<Rewritten, Error> {
         let [key_strategy, value_strategy] = self.strategies;
-        let details = self.details.as_ref().map(|_| &parts.fields);
+        let details = self.details.is_some().then_some(&parts.fields);
         let topic = MaskedTopic {
             name: &self.topic,
             details,
@@ -255,6 +276,7 @@ impl Mask {
             key_strategy,
             value_strategy,
         };
+
         keep_freed_buffers();
         let stored = load(slices, bounds)?;
         Ok(batches::rewrite(
@@ -266,6 +288,8 @@ impl Mask {
         ))
     }
 
+    /// Logs what went wrong in a rewrite, and returns its batches, or its error if not even the
+    /// first batch was masked.
     fn finish(
         &self,
         context: &Context,
@@ -278,27 +302,34 @@ impl Mask {
         {
             tracing::info!(topic, why, "a reader of masked fields gets empty values");
         }
-        // The next read begins with the batch that has stopped this one, and gets the error.
-        match done.stop.filter(|_| done.bytes.is_empty()) {
-            Some(error) => {
-                let partition = id.partition;
-                let offset = done.stop_offset;
-                let why = error.text();
-                if REFUSED.passes() {
-                    tracing::warn!(topic, partition, offset, why, "records cannot be masked");
-                }
-                if error.code == WITHHELD {
-                    context.schemas.waits.note(TopicPartition::new(topic, partition), offset, why);
-                }
-                Err(error.code)
-            }
-            None => Ok(Served { batches: done.bytes.into(), unpacked: done.unpacked }),
+
+        // If some batches were masked, the next read begins with the batch that has stopped this
+        // one, and gets the error.
+        let error = match done.stop {
+            Some(error) if done.bytes.is_empty() => error,
+            _ => return Ok(Served { batches: done.bytes.into(), unpacked: done.unpacked }),
+        };
+
+        let partition = id.partition;
+        let offset = done.stop_offset;
+        let why = error.text();
+        if REFUSED.passes() {
+            tracing::warn!(topic, partition, offset, why, "records cannot be masked");
         }
+        if error.code == WITHHELD {
+            context.schemas.waits.note(TopicPartition::new(topic, partition), offset, why);
+        }
+        Err(error.code)
     }
 
-    fn behind(&self, context: &Context, id: TopicIdPartition) -> ErrorCode {
-        let at = TopicPartition::new(&self.topic, id.partition);
-        context.schemas.waits.note(at, -1, "this broker cannot catch up with the schemas topic");
+    /// Reports that this broker's registry is out of date, and returns the error for the reader.
+    fn report_stale_registry(&self, context: &Context, id: TopicIdPartition) -> ErrorCode {
+        let partition = TopicPartition::new(&self.topic, id.partition);
+        context.schemas.waits.note(
+            partition,
+            -1,
+            "this broker cannot catch up with the schemas topic",
+        );
         if BEHIND.passes() {
             tracing::warn!(
                 topic = %self.topic,
@@ -309,6 +340,8 @@ impl Mask {
     }
 }
 
+/// Keeps the allocator from returning the buffers of rewrites to the kernel.
+///
 /// glibc gives free memory back to the kernel beyond twice the largest block that was ever freed. A rewrite frees two
 /// buffers of its largest size, so without a larger block each one may begin with new pages, which doubles its cost.
 fn keep_freed_buffers() {
@@ -316,7 +349,8 @@ fn keep_freed_buffers() {
     ONCE.call_once(|| drop(black_box(Vec::<u8>::with_capacity(2 * LOADED_WHOLE_MAX))));
 }
 
-/// Reads the batches that may fit into `bounds`.
+/// Reads the batches of `slices` into memory. Of large slices it reads only the batches that may
+/// fit into `bounds`.
 fn load(slices: &[RecordsSlice], bounds: Bounds) -> Result<Bytes, Error> {
     let mut slices = slices.to_vec();
     if slices.iter().map(|slice| slice.len).sum::<usize>() > LOADED_WHOLE_MAX {
@@ -334,12 +368,15 @@ fn load(slices: &[RecordsSlice], bounds: Bounds) -> Result<Bytes, Error> {
         drop(walk);
         slices = slices_of(&slices, &wanted);
     }
+
     if let [only] = slices.as_slice()
         && let Some(bytes) = only.bytes()
     {
         return Ok(bytes.clone());
     }
     let mut stored = Vec::with_capacity(slices.iter().map(|slice| slice.len).sum());
-    slices.iter().try_for_each(|slice| slice.read_into(&mut stored))?;
+    for slice in &slices {
+        slice.read_into(&mut stored)?;
+    }
     Ok(stored.into())
 }

@@ -11,10 +11,14 @@ use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{LeaderEpoch, Offset, TopicId, TopicIdPartition};
 use vltava_registry::{Origin, Progress};
 
-/// The questions of this broker's readers to the syncs of mirrors, and the answers: one for each partition at most.
+/// The partitions in which readers of masked fields wait for the schemas of a mirror's source, and
+/// the answers of the mirrors' syncs. Each partition has at most one entry.
 #[derive(Default)]
 pub struct Doubts {
+    /// The partitions for which the source should be asked.
     asked: Mutex<BTreeSet<TopicIdPartition>>,
+    /// For each partition, a leader epoch and the offset below which this broker has all the
+    /// source's schemas.
     settled: Mutex<BTreeMap<TopicIdPartition, (LeaderEpoch, Offset)>>,
 }
 
@@ -27,7 +31,8 @@ impl Doubts {
         &context.schemas.doubts
     }
 
-    /// Takes the open doubts about the topics of `link`.
+    /// Takes the open doubts about the topics of `link`, and drops those about partitions that are
+    /// no longer mirrored here.
     pub fn take(&self, context: &Context, link: &str) -> Vec<Doubt> {
         let image = context.image();
         let mut taken = Vec::new();
@@ -36,12 +41,17 @@ impl Doubts {
             let Some((mirror, replica)) = mirror.zip(context.partitions.get(id)) else {
                 return false;
             };
-            let view = replica.open_view().filter(|_| mirror.link == link);
-            let end = view.map(|view| (replica.leader_epoch(), view.high_watermark()));
-            taken.extend(
-                end.filter(|end| self.settled.lock().get(id) != Some(end)).map(|end| (*id, end)),
-            );
-            mirror.link != link
+            if mirror.link != link {
+                return true;
+            }
+
+            if let Some(view) = replica.open_view() {
+                let end = (replica.leader_epoch(), view.high_watermark());
+                if self.settled.lock().get(id) != Some(&end) {
+                    taken.push((*id, end));
+                }
+            }
+            false
         });
         taken
     }
@@ -58,6 +68,7 @@ impl Doubts {
 pub(super) struct Source {
     cluster: String,
     is_stopped: bool,
+    /// Whether the link copies the source's schemas.
     is_synced: bool,
 }
 
@@ -65,7 +76,8 @@ pub(super) struct Source {
 pub(super) type Ends = (Offset, Offset);
 
 impl Source {
-    pub(super) fn of(image: &Image, id: TopicId) -> Option<Self> {
+    /// The source of the topic `id`, or `None` if it was never mirrored.
+    pub(super) fn find(image: &Image, id: TopicId) -> Option<Self> {
         let mirror = mirrors::mirror_of(image, id)?;
         let is_synced = mirrors::link(image, &mirror.link).is_some_and(|link| link.is_on(SCHEMAS));
         Some(Self {
@@ -79,7 +91,10 @@ impl Source {
         // In another leader epoch the same offsets may have other records.
         let epoch = context.partitions.get(&id).map(|replica| replica.leader_epoch());
         let settled = Doubts::of(context).settled.lock().get(&id).copied();
-        let settled = settled.filter(|it| Some(it.0) == epoch).map_or(0, |it| it.1);
+        let settled = match settled {
+            Some((settled_epoch, offset)) if Some(settled_epoch) == epoch => offset,
+            _ => 0,
+        };
         if !self.is_stopped {
             return (settled, Offset::MAX);
         }
@@ -87,18 +102,27 @@ impl Source {
         (settled, stop.map_or(0, |stop| stop.at.offset))
     }
 
+    /// Where the batch at `offset` has come from; `None` if it was written in this cluster.
     pub(super) fn origin(&self, (settled, mirrored): Ends, offset: Offset) -> Option<Origin<'_>> {
-        let progress = match (self.is_stopped, self.is_synced) {
-            _ if offset < settled => Progress::Complete,
-            (true, _) => Progress::Stopped,
-            (false, true) => Progress::Syncing,
-            (false, false) => Progress::Unsynced,
+        if offset >= mirrored {
+            return None;
+        }
+        let progress = if offset < settled {
+            Progress::Complete
+        } else if self.is_stopped {
+            Progress::Stopped
+        } else if self.is_synced {
+            Progress::Syncing
+        } else {
+            Progress::Unsynced
         };
-        (offset < mirrored).then_some(Origin { cluster: &self.cluster, progress })
+        Some(Origin { cluster: &self.cluster, progress })
     }
 
-    /// Has the sync ask the source soon.
+    /// Has the mirror's sync ask the source for new schemas soon.
     pub(super) fn ask(&self, context: &Context, id: TopicIdPartition) {
-        Doubts::of(context).asked.lock().extend(self.is_synced.then_some(id));
+        if self.is_synced {
+            Doubts::of(context).asked.lock().insert(id);
+        }
     }
 }

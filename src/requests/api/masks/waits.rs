@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use vltava_protocol::types::{Offset, TopicPartition};
 
-/// A schema that is on its way arrives sooner.
+/// A shorter wait is not reported: a schema that is on its way arrives sooner.
 const SHOWN_AFTER: Duration = Duration::from_secs(5);
-/// Readers try again several times a second, so after this time none waits any more.
+/// Readers try again several times a second, so a wait that was not noted for this long is over.
 const OVER_AFTER: Duration = Duration::from_secs(15);
 const PARTITIONS_MAX: usize = 1_000;
 
@@ -19,8 +19,9 @@ const PARTITIONS_MAX: usize = 1_000;
 pub struct Wait {
     /// The offset of the batch; −1 if all records of the partition are held back.
     pub offset: Offset,
-    /// The reason.
+    /// Why the records are held back, for the operator.
     pub why: String,
+    /// When a reader was first and last held back here.
     first: Instant,
     last: Instant,
 }
@@ -31,28 +32,31 @@ pub struct Waits(Mutex<BTreeMap<TopicPartition, Wait>>);
 
 impl Waits {
     /// Notes that a reader got no records at `offset`.
-    pub fn note(&self, at: TopicPartition, offset: Offset, why: &str) {
-        let (mut all, now) = (self.0.lock(), Instant::now());
-        if all.len() >= PARTITIONS_MAX {
-            all.retain(|_, wait| now - wait.last < OVER_AFTER);
+    pub fn note(&self, partition: TopicPartition, offset: Offset, why: &str) {
+        let mut waits = self.0.lock();
+        let now = Instant::now();
+        if waits.len() >= PARTITIONS_MAX {
+            waits.retain(|_, wait| now - wait.last < OVER_AFTER);
         }
-        let known =
-            all.get(&at).filter(|wait| wait.offset == offset && now - wait.last < OVER_AFTER);
-        let first = known.map_or(now, |wait| wait.first);
-        if all.len() < PARTITIONS_MAX || all.contains_key(&at) {
-            all.insert(at, Wait { offset, why: why.to_owned(), first, last: now });
+
+        let ongoing = waits
+            .get(&partition)
+            .filter(|wait| wait.offset == offset && now - wait.last < OVER_AFTER);
+        let first = ongoing.map_or(now, |wait| wait.first);
+        if waits.len() < PARTITIONS_MAX || waits.contains_key(&partition) {
+            waits.insert(partition, Wait { offset, why: why.to_owned(), first, last: now });
         }
     }
 
     /// The waits that have lasted for some seconds, and go on.
     pub fn lasting(&self) -> Vec<(TopicPartition, Wait)> {
-        let lasts =
-            |wait: &Wait| wait.last - wait.first >= SHOWN_AFTER && wait.last.elapsed() < OVER_AFTER;
         self.0
             .lock()
             .iter()
-            .filter(|(_, wait)| lasts(wait))
-            .map(|(at, wait)| (at.clone(), wait.clone()))
+            .filter(|(_, wait)| {
+                wait.last - wait.first >= SHOWN_AFTER && wait.last.elapsed() < OVER_AFTER
+            })
+            .map(|(partition, wait)| (partition.clone(), wait.clone()))
             .collect()
     }
 }

@@ -15,6 +15,7 @@ use vltava_security::authorizer::Rule;
 use vltava_security::opa::{self, HTTP, Header, Question, Sender};
 use vltava_security::vocabulary::{Operation, ResourceType, bits};
 
+/// The question for a check of `permission` on `name`, or without a name on any resource.
 fn question<'a>(permission: &Permission, name: Option<&'a str>, references: usize) -> Question<'a> {
     // Kafka logs it when these APIs hide a resource.
     const LOGGED: [ApiKey; 5] = [
@@ -37,7 +38,7 @@ fn question<'a>(permission: &Permission, name: Option<&'a str>, references: usiz
 impl Call {
     /// Whether Kafka would check this request on the controller's listener, and not on this broker's.
     fn is_forwarded(&self) -> bool {
-        self.api.is_forwardable() && !self.session.is_controllers()
+        self.api.is_forwardable() && !self.session.is_on_controller_listener()
     }
 
     /// Whether Kafka's broker also asks on the client's listener, before it forwards the request.
@@ -49,42 +50,51 @@ impl Call {
         is_asked_early && self.api != ApiKey::AlterClientQuotas && self.is_forwarded()
     }
 
-    /// The listener that the policy sees.
-    fn shown_listener<'a>(&'a self, controllers: Option<&'a str>) -> &'a str {
-        if self.session.is_on_behalf { HTTP } else { controllers.unwrap_or(&self.session.listener) }
+    /// The listener that the policy sees. `controller_listener` is set if Kafka would check the
+    /// request there.
+    fn shown_listener<'a>(&'a self, controller_listener: Option<&'a str>) -> &'a str {
+        if self.session.is_on_behalf {
+            HTTP
+        } else {
+            controller_listener.unwrap_or(&self.session.listener)
+        }
     }
 
+    /// The key of `question` from this caller in the policy's cache.
     fn policy_key(&self, policy: &Policy, question: &Question<'_>, is_forwarded: bool) -> Key {
         let login = self.session.authentication.login_key(policy);
-        let controllers =
+        let controller_listener =
             is_forwarded.then(|| self.context.config.load().controller_listener_name());
-        let listener = self.shown_listener(controllers.as_deref());
+        let listener = self.shown_listener(controller_listener.as_deref());
         let client_id = self.client_id.as_deref().unwrap_or_default();
         policy.key(login, [self.session.host.as_str(), listener, client_id], question)
     }
 
+    /// The JSON for `question` from this caller, as Kafka's plug-in would send it. With
+    /// `is_forwarded`, the request looks as it would on the controller's listener.
     fn policy_input(&self, question: &Question<'_>, is_forwarded: bool) -> String {
         let session = &self.session;
         let config = self.context.config.load();
-        let controllers = is_forwarded.then(|| config.controller_listener_name());
-        let listener = self.shown_listener(controllers.as_deref());
-        let protocol = config.security_protocol(listener).filter(|_| !session.is_on_behalf);
-        let own = config
+        let controller_listener = is_forwarded.then(|| config.controller_listener_name());
+        let listener = self.shown_listener(controller_listener.as_deref());
+        let protocol = if session.is_on_behalf { None } else { config.security_protocol(listener) };
+        let local_address = config
             .listeners()
             .iter()
-            .find(|one| *one.name == *session.listener)
-            .map(|one| host_port(&one.host, one.port))
+            .find(|endpoint| *endpoint.name == *session.listener)
+            .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .unwrap_or_default();
         // An envelope does not carry the client's software.
-        let is_direct = controllers.is_none() && session.misdirected.is_none();
-        let software = session.software.get().filter(|_| is_direct);
+        let is_direct = controller_listener.is_none() && session.misdirected.is_none();
+        let software = if is_direct { session.software.get() } else { None };
+
         let sender = Sender {
             principal: &session.authentication.with_groups(),
             has_groups: config.authorizer_groups_enable(),
             host: &session.host,
             listener,
             security_protocol: protocol.map_or(HTTP, |protocol| protocol.name()),
-            connection_id: &format!("{own}-{}:{}-0-0", session.host, session.peer.port()),
+            connection_id: &format!("{local_address}-{}:{}-0-0", session.host, session.peer.port()),
             software: software.map(|(name, version)| (name.as_str(), version.as_str())),
             client_id: self.client_id.as_deref().unwrap_or_default(),
             header: Header {
@@ -99,9 +109,13 @@ impl Call {
 
     fn is_super_user(&self) -> bool {
         let principal = self.session.principal().as_str();
-        self.context.authorizer.as_ref().is_some_and(|it| it.is_super_user(principal))
+        self.context
+            .authorizer
+            .as_ref()
+            .is_some_and(|authorizer| authorizer.is_super_user(principal))
     }
 
+    /// Asks the policy `question` for this caller, on the listeners on which Kafka would ask it.
     fn ask(&self, policy: &Arc<Policy>, question: &Question<'_>) -> Decision<Verdict> {
         if self.is_super_user() {
             return Decision::Known(Some(Rule::SuperUser));
@@ -110,17 +124,25 @@ impl Call {
             let key = self.policy_key(policy, question, is_forwarded);
             policy.ask(key, question, || self.policy_input(question, is_forwarded))
         };
+
         if question.operation == Operation::ClusterAction {
-            // A follower gets masked fields in clear.
+            // A follower gets masked fields in clear, so an outage must not let anybody act as one
+            // while there are masks.
             let context = self.context.clone();
-            let has_masks = move || masks::masked_topics(&context.image()).next().is_some();
-            return ask_as(self.is_forwarded()).map(move |verdict| {
-                verdict.filter(|rule| *rule != Rule::AllowOnError || !has_masks())
+            return ask_as(self.is_forwarded()).map(move |verdict| match verdict {
+                Some(Rule::AllowOnError)
+                    if masks::masked_topics(&context.image()).next().is_some() =>
+                {
+                    None
+                }
+                verdict => verdict,
             });
         }
+
         if !self.is_asked_twice(question) {
             return ask_as(self.is_forwarded());
         }
+        // Both must allow: on the client's listener, and on the controller's.
         let first = ask_as(false);
         let second = ask_as(true);
         Decision::Asked(Box::pin(async move {
@@ -131,8 +153,9 @@ impl Call {
         }))
     }
 
-    /// The rule that decides. If it is unknown this never returns, and the request ends by closing the connection.
-    async fn decided(&self, policy: &Policy, verdict: Decision<Verdict>) -> Rule<'static> {
+    /// Waits for the rule that decides. If there is no decision, this never returns: it sets
+    /// `is_undecided`, upon which the connection is closed.
+    async fn wait_for_rule(&self, policy: &Policy, verdict: Decision<Verdict>) -> Rule<'static> {
         if let Some(rule) = verdict.await {
             return rule;
         }
@@ -151,30 +174,33 @@ impl Call {
         name: Option<&str>,
         references: usize,
     ) -> Decision<bool> {
-        let (verdict, name) =
-            (self.ask(policy, &question(permission, name, references)), name.unwrap_or_default());
+        let verdict = self.ask(policy, &question(permission, name, references));
+        let name = name.unwrap_or_default();
         if let Decision::Known(Some(rule)) = verdict {
             policy.count(Some(rule));
             return Decision::Known(self.audited(permission, name, references, &rule));
         }
+
         let call = self.copy();
         let policy = policy.clone();
         let permission = *permission;
         let name = name.to_owned();
         Decision::Asked(Box::pin(async move {
-            let rule = call.decided(&policy, verdict).await;
+            let rule = call.wait_for_rule(&policy, verdict).await;
             policy.count(Some(rule));
             call.audited(&permission, &name, references, &rule)
         }))
     }
 
-    /// Like `may`, for a caller that cannot wait: none while the policy is being asked, so try again later.
+    /// Like `may`, for a caller that cannot wait. Returns `None` while the policy is being asked,
+    /// and the caller tries again later.
     pub(in crate::api) fn may_now(&self, permission: &Permission, name: &str) -> Option<bool> {
         let Some(policy) = &self.context.policy else { return self.may(permission, name).known() };
         let question = question(permission, Some(name), 1);
         let key = self.policy_key(policy, &question, self.is_forwarded());
         let now = policy.clock.monotonic();
         let recent = policy.state.lock().cache.recent(key, now).map(Rule::Policy);
+
         let rule = self.ask(policy, &question).known().flatten().or(recent)?;
         policy.count(Some(rule));
         Some(self.audited(permission, name, 1, &rule))
@@ -188,20 +214,20 @@ impl Call {
         names: impl Iterator<Item = (&'a str, usize)>,
     ) {
         let room = if self.is_super_user() { 0 } else { policy.state.lock().cache.room_ahead() };
-        let mut open = std::collections::VecDeque::new();
+        let mut pending = std::collections::VecDeque::new();
         for (name, references) in names.take(room) {
             match self.ask(policy, &question(permission, Some(name), references)) {
                 Decision::Known(Some(_)) => pause_if_due().await,
-                verdict => open.push_back(verdict),
+                verdict => pending.push_back(verdict),
             }
-            if open.len() == AT_ONCE
-                && let Some(first) = open.pop_front()
+            if pending.len() == AT_ONCE
+                && let Some(first) = pending.pop_front()
             {
-                self.decided(policy, first).await;
+                self.wait_for_rule(policy, first).await;
             }
         }
-        for verdict in open {
-            self.decided(policy, verdict).await;
+        for verdict in pending {
+            self.wait_for_rule(policy, verdict).await;
         }
     }
 
@@ -212,27 +238,28 @@ impl Call {
         resource_type: ResourceType,
         name: &str,
     ) -> Decision<i32> {
-        let ask = |&operation: &_| {
-            let name = Some(name);
-            let log_if_allowed = false;
-            let log_if_denied = false;
-            let question = Question {
-                operation,
-                resource_type,
-                name,
-                references: 1,
-                log_if_allowed,
-                log_if_denied,
-            };
-            (operation, self.ask(policy, &question))
-        };
-        let verdicts: Vec<_> = resource_type.operations().iter().map(ask).collect();
+        let verdicts: Vec<_> = resource_type
+            .operations()
+            .iter()
+            .map(|&operation| {
+                let question = Question {
+                    operation,
+                    resource_type,
+                    name: Some(name),
+                    references: 1,
+                    log_if_allowed: false,
+                    log_if_denied: false,
+                };
+                (operation, self.ask(policy, &question))
+            })
+            .collect();
+
         let call = self.copy();
         let policy = policy.clone();
         Decision::Asked(Box::pin(async move {
             let mut allowed = Vec::new();
             for (operation, verdict) in verdicts {
-                if call.decided(&policy, verdict).await.is_allowed() {
+                if call.wait_for_rule(&policy, verdict).await.is_allowed() {
                     allowed.push(operation);
                 }
             }

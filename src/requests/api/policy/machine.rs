@@ -38,14 +38,18 @@ struct Entry {
     doubted_at: Option<Millis>,
 }
 
+/// The policy's answers, by the key of their question.
 pub(super) struct Cache {
     entries: HashMap<Key, Entry>,
     entries_max: usize,
+    /// How long an answer may be used at all.
     lifetime_ms: Millis,
+    /// The age at which an answer that is in use is renewed.
     refresh_ms: Millis,
 }
 
 impl Cache {
+    /// With `entries_max` 0 the cache is off, and keeps answers only for [`Self::recent`].
     pub(super) fn new(entries_max: usize, lifetime_ms: Millis, refresh_ms: Millis) -> Self {
         let (entries_max, lifetime_ms) =
             if entries_max == 0 { (RECENT_MAX, 0) } else { (entries_max, lifetime_ms) };
@@ -62,14 +66,18 @@ impl Cache {
         if self.lifetime_ms == 0 { 0 } else { self.entries_max / 2 }
     }
 
+    /// Looks up an answer, and tells by its age, or by the time since a failed renewal, how it may
+    /// be used.
     pub(super) fn find(&self, key: Key, now: Millis) -> Found {
         let Some(entry) = self.entries.get(&key) else { return Found::Missing };
         let age = now - entry.answered_at;
         let is_allowed = entry.is_allowed;
+        if age >= self.lifetime_ms {
+            return Found::Missing;
+        }
         match entry.retry_at {
-            _ if age >= self.lifetime_ms => Found::Missing,
-            Some(at) if now < at => Found::Fresh(is_allowed),
-            Some(at) if now < at + self.refresh_ms => Found::Due(is_allowed),
+            Some(retry_at) if now < retry_at => Found::Fresh(is_allowed),
+            Some(retry_at) if now < retry_at + self.refresh_ms => Found::Due(is_allowed),
             Some(_) => Found::Old(is_allowed),
             None if age < self.refresh_ms => Found::Fresh(is_allowed),
             None if age < 2 * self.refresh_ms => Found::Due(is_allowed),
@@ -96,11 +104,15 @@ impl Cache {
         matches!(self.find(key, now), Found::Fresh(true) | Found::Due(true) | Found::Old(true))
     }
 
-    /// Notes that the rule is undefined, and returns whether a permission outlasts that: for one refresh interval.
+    /// Notes that the policy's rule is undefined, and returns whether a cached permission stays in
+    /// force all the same. It does for one refresh interval.
     pub(super) fn spares(&mut self, key: Key, now: Millis) -> bool {
-        let is_allowed = self.allows(key, now);
-        let entry = self.entries.get_mut(&key).filter(|_| is_allowed);
-        entry.is_some_and(|entry| now - *entry.doubted_at.get_or_insert(now) < self.refresh_ms)
+        if !self.allows(key, now) {
+            return false;
+        }
+        self.entries
+            .get_mut(&key)
+            .is_some_and(|entry| now - *entry.doubted_at.get_or_insert(now) < self.refresh_ms)
     }
 
     /// Notes a failed renewal. The answer stays in use until its lifetime ends.
@@ -111,10 +123,14 @@ impl Cache {
     /// Removes an eighth: expired answers, then denials, then the oldest. So a client that asks for a million
     /// forbidden names does not displace the permissions that others need in an outage.
     fn evict(&mut self, now: Millis) {
-        let rank = |(key, entry): (&Key, &Entry)| {
-            (now - entry.answered_at < self.lifetime_ms, entry.is_allowed, entry.answered_at, *key)
-        };
-        let mut ranks: Vec<_> = self.entries.iter().map(rank).collect();
+        let mut ranks: Vec<_> = self
+            .entries
+            .iter()
+            .map(|(key, entry)| {
+                let is_alive = now - entry.answered_at < self.lifetime_ms;
+                (is_alive, entry.is_allowed, entry.answered_at, *key)
+            })
+            .collect();
         let last = ranks.len() / 8;
         ranks.select_nth_unstable(last);
         for (.., key) in &ranks[..=last] {
@@ -126,6 +142,7 @@ impl Cache {
 /// Whether the server can be reached. While it is down only probes are sent, so that nobody waits for a timeout.
 #[derive(Default)]
 pub(super) struct Health {
+    /// The questions in a row that have not reached the server.
     failures: u32,
     is_probing: bool,
     probe_at: Millis,

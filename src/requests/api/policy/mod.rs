@@ -49,6 +49,7 @@ const QUESTION_BYTES_MIN: usize = 4 << 10;
 /// The shortest time between two warnings about failed questions.
 const WARN_EVERY_MS: i64 = 10_000;
 
+/// The server's answer to a question: whether it allows, or why there is no answer.
 type Outcome = Result<bool, Failure>;
 
 /// The decision about a question; none if it is unknown.
@@ -63,7 +64,9 @@ pub struct Policy {
     /// The secret of the digests, so that no client can make two questions collide.
     hasher: RandomState,
     state: Mutex<State>,
+    /// Limits the requests to the server at once.
     turns: Semaphore,
+    /// Limits the memory of the waiting questions: one permit for each byte.
     room: Arc<Semaphore>,
     counts: Counts,
 }
@@ -73,6 +76,7 @@ struct State {
     health: Health,
     /// The questions under way.
     open: HashMap<Key, watch::Receiver<Option<Outcome>>>,
+    /// The earliest time for the next warning.
     warn_at: i64,
 }
 
@@ -86,17 +90,19 @@ struct Counts {
     failed: AtomicU64,
 }
 
-/// A question under way. Dropping it tells those who wait.
-struct Open {
+/// A question under way. Dropping it stores its outcome in the cache, and tells the callers who
+/// wait for it.
+struct OpenQuestion {
     policy: Arc<Policy>,
     key: Key,
+    /// Whether it is sent to find out if a server that is down has returned.
     is_probe: bool,
     is_about_tag: bool,
     outcome: Outcome,
     sender: watch::Sender<Option<Outcome>>,
 }
 
-impl Drop for Open {
+impl Drop for OpenQuestion {
     fn drop(&mut self) {
         let now = self.policy.clock.monotonic();
         let mut state = self.policy.state.lock();
@@ -132,7 +138,7 @@ impl Policy {
         let state =
             State { cache, health: Health::default(), open: HashMap::new(), warn_at: i64::MIN };
         Ok(Some(Arc::new(Self {
-            server: Server::of(config)?,
+            server: Server::from_config(config)?,
             dependency: Dependency::on("opa"),
             allows_on_error: config.opa_authorizer_allow_on_error(),
             clock: clock.clone(),
@@ -144,6 +150,7 @@ impl Policy {
         })))
     }
 
+    /// A keyed hash of `value` with 128 bits.
     fn digest(&self, value: impl Hash) -> Key {
         let mut hasher = self.hasher.build_hasher();
         value.hash(&mut hasher);
@@ -171,6 +178,9 @@ impl Policy {
     }
 
     /// Decides from the cache, or asks the server with `input`. The question goes on if the result is dropped.
+    ///
+    /// A cached answer that is due for renewal is returned at once, and renewed in the background.
+    /// Equal questions share one request to the server.
     pub fn ask(
         self: &Arc<Self>,
         key: Key,
@@ -178,46 +188,52 @@ impl Policy {
         input: impl FnOnce() -> String,
     ) -> Decision<Verdict> {
         let is_about_tag = question.masked_tag().is_some();
-        let on_error = self.allows_on_error && !is_about_tag;
-        let on_error = on_error.then_some(Rule::AllowOnError);
+        // Masked fields are never revealed because the server is down.
+        let on_error = (self.allows_on_error && !is_about_tag).then_some(Rule::AllowOnError);
+
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         let is_down = state.health.is_down();
-        let usable = match state.cache.find(key, now) {
+        let cached = match state.cache.find(key, now) {
             Found::Fresh(is_allowed) => return Decision::Known(Some(Rule::Policy(is_allowed))),
             Found::Due(is_allowed) => Some(Rule::Policy(is_allowed)),
             Found::Old(is_allowed) if is_down => Some(Rule::Policy(is_allowed)),
             Found::Old(_) | Found::Missing => None,
         };
-        if usable.is_some() && self.room.available_permits() < WAITING_BYTES_MAX / 2 {
-            return Decision::Known(usable);
+        // Skip the renewal if questions pile up, to leave room for those that have no answer at
+        // all.
+        if cached.is_some() && self.room.available_permits() < WAITING_BYTES_MAX / 2 {
+            return Decision::Known(cached);
         }
+
         let mut receiver = match state.open.get(&key).cloned() {
             Some(receiver) => receiver,
+            // A server that is down gets only an occasional probe, so that nobody waits for a
+            // timeout.
             None if is_down && !state.health.begin_probe(now) => {
-                return Decision::Known(usable.or(on_error));
+                return Decision::Known(cached.or(on_error));
             }
             None => {
                 let (sender, receiver) = watch::channel(None);
                 state.open.insert(key, receiver.clone());
                 drop(state);
+                // The outcome is replaced when the server has been asked.
                 let outcome = Err(Failure::Overloaded);
-                self.send(
-                    Open {
-                        policy: self.clone(),
-                        key,
-                        is_probe: is_down,
-                        is_about_tag,
-                        outcome,
-                        sender,
-                    },
-                    input(),
-                );
+                let open = OpenQuestion {
+                    policy: self.clone(),
+                    key,
+                    is_probe: is_down,
+                    is_about_tag,
+                    outcome,
+                    sender,
+                };
+                self.send(open, input());
                 receiver
             }
         };
-        if usable.is_some() {
-            return Decision::Known(usable);
+
+        if cached.is_some() {
+            return Decision::Known(cached);
         }
         let policy = self.clone();
         Decision::Asked(Box::pin(async move {
@@ -227,6 +243,8 @@ impl Policy {
         }))
     }
 
+    /// Turns the outcome of a question into a verdict. After a failure the last cached answer
+    /// counts. Without one, `on_error` counts, but only if the server could not be reached.
     fn conclude(&self, key: Key, outcome: Outcome, on_error: Verdict) -> Verdict {
         let failure = match outcome {
             Ok(is_allowed) => return Some(Rule::Policy(is_allowed)),
@@ -234,12 +252,13 @@ impl Policy {
         };
         match self.state.lock().cache.find(key, self.clock.monotonic()) {
             Found::Fresh(last) | Found::Due(last) | Found::Old(last) => Some(Rule::Policy(last)),
-            Found::Missing => on_error.filter(|_| failure == Failure::Unreachable),
+            Found::Missing if failure == Failure::Unreachable => on_error,
+            Found::Missing => None,
         }
     }
 
     /// Starts the task that sends a question, if there is room for it.
-    fn send(&self, mut open: Open, input: String) {
+    fn send(&self, mut open: OpenQuestion, input: String) {
         let bytes = u32::try_from(input.len().max(QUESTION_BYTES_MIN)).unwrap_or(u32::MAX);
         let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) else {
             return self.warn("too many questions are waiting");
@@ -251,19 +270,22 @@ impl Policy {
         });
     }
 
-    /// Asks the server, and reports its state. A failure that concerns this question alone may become a denial.
-    async fn decide(&self, input: &str, open: &Open) -> Asked<bool> {
+    /// Asks the server, and reports its state to the node's list of dependencies. A failure that
+    /// concerns this question alone becomes a denial, unless that would end a cached permission.
+    async fn decide(&self, input: &str, open: &OpenQuestion) -> Asked<bool> {
         let was_allowed = self.state.lock().cache.allows(open.key, self.clock.monotonic());
         let outcome = if open.is_about_tag {
             self.server.ask_about_tag(input, was_allowed).await
         } else {
             self.server.ask(input, was_allowed).await
         };
+
         match &outcome {
             Ok(_) | Err((Failure::Undefined, _)) => self.dependency.answered(),
             Err((Failure::Broken | Failure::Other, why)) => self.dependency.failed(why),
             Err((_, why)) => self.dependency.unavailable(why),
         }
+
         let is_spared = || self.state.lock().cache.spares(open.key, self.clock.monotonic());
         match outcome {
             Err((Failure::Undefined, _)) if !is_spared() => Ok(false),
@@ -276,12 +298,14 @@ impl Policy {
         }
     }
 
-    async fn exchange(&self, input: &str, open: &Open) -> Outcome {
+    /// Waits for a turn, asks the server, and updates the server's health and the metrics.
+    async fn exchange(&self, input: &str, open: &OpenQuestion) -> Outcome {
         let _turn = self.turns.acquire().await;
         if !open.is_probe && self.state.lock().health.is_down() {
             return Err(Failure::Unreachable);
         }
         let outcome = self.decide(input, open).await;
+
         let mut state = self.state.lock();
         let was_down = state.health.is_down();
         match &outcome {
@@ -293,6 +317,7 @@ impl Policy {
         if is_back {
             tracing::info!(server = self.server.origin(), "Open Policy Agent answers again");
         }
+
         let count = if outcome.is_ok() { &self.counts.answered } else { &self.counts.failed };
         count.fetch_add(1, Ordering::Relaxed);
         outcome.map_err(|(failure, why)| {
@@ -301,6 +326,7 @@ impl Policy {
         })
     }
 
+    /// Logs a failed question, at most once in [`WARN_EVERY_MS`].
     fn warn(&self, why: &str) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
@@ -328,13 +354,14 @@ impl Policy {
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The metrics.
+    /// The metrics of the decisions, the requests and the cache.
     pub fn families(&self) -> Vec<Family> {
         let counts = &self.counts;
         let state = self.state.lock();
         let sample = |(result, count): (&str, &AtomicU64)| {
             Sample::of("result", result, count.load(Ordering::Relaxed) as f64)
         };
+
         let decisions = [
             ("allowed", &counts.allowed),
             ("denied", &counts.denied),

@@ -41,6 +41,7 @@ pub(super) enum Failure {
 /// A result, or the failure with a text for the log.
 pub(super) type Asked<T> = Result<T, (Failure, String)>;
 
+/// The HTTP client for the server of Open Policy Agent.
 pub(super) struct Server {
     endpoint: Endpoint,
     /// When the server last had the rule's package.
@@ -48,11 +49,13 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn of(config: &Config) -> Result<Self, String> {
+    /// Reads the URL and the trust store. The error says which setting cannot be used.
+    pub(super) fn from_config(config: &Config) -> Result<Self, String> {
         let url = Url::parse(config.opa_authorizer_url().trim()).ok_or(
             "opa.authorizer.url must be an http or https URL without a user, such as \
              http://localhost:8181/v1/data/kafka/authz/allow",
         )?;
+
         let path = config.opa_authorizer_truststore_path();
         let kind = config.opa_authorizer_truststore_type();
         let mut options = BTreeMap::new();
@@ -66,6 +69,7 @@ impl Server {
                 set("password", config.opa_authorizer_truststore_password().unwrap_or("changeit"));
             }
         }
+
         let endpoint = Endpoint::new(url, &options)
             .map_err(|why| format!("opa.authorizer.truststore.path cannot be used: {why}"))?;
         // A proxy that is set for all programs of a machine could forge decisions.
@@ -83,15 +87,19 @@ impl Server {
         path.trim_end_matches('/').rsplit_once('/').unwrap_or_default()
     }
 
-    /// The policy's decision about `input`. `was_allowed` says that a denial would end a permission.
+    /// The policy's decision about `input`. `was_allowed` tells that a denial would end a cached
+    /// permission, and so must be certain.
     pub(super) async fn ask(&self, input: &str, was_allowed: bool) -> Asked<bool> {
-        let is_loaded = self.loaded_at.lock().is_some_and(|at| at.elapsed() < LOADED_FOR);
+        let is_loaded =
+            self.loaded_at.lock().is_some_and(|loaded_at| loaded_at.elapsed() < LOADED_FOR);
         match self.evaluate(self.endpoint.url.path(), input).await? {
             Some(result) => return Ok(opa::is_allowed_by(&result)),
             None if is_loaded && !was_allowed => return Ok(false),
             None => {}
         }
-        // A policy without a default denies in this way, but a server without the policy answers alike.
+
+        // The rule is undefined. That is how a policy without a default denies, but a server that
+        // has not loaded the policy answers alike. So ask for the whole package.
         let (package, rule) = self.rule();
         match self.evaluate(package, input).await {
             Ok(Some(rules)) => {
@@ -107,14 +115,16 @@ impl Server {
         }
     }
 
-    /// The decision about masked fields. Only a policy that knows of tags reveals them.
+    /// The decision about masked fields. Only a policy that knows of tags reveals them: by the rule
+    /// `unmask`, or by allowing the tag while it denies the same input without its type.
     pub(super) async fn ask_about_tag(&self, input: &str, was_allowed: bool) -> Asked<bool> {
         match self.evaluate(&format!("{}/{UNMASK}", self.rule().0), input).await {
             Ok(Some(result)) => return Ok(opa::is_allowed_by(&result)),
-            // The server may let nodes ask only the rule of the URL.
-            Err((Failure::Forbidden, _)) => {}
-            undefined => drop(undefined?),
+            // The rule is undefined, or the server lets nodes ask only the rule of the URL.
+            Ok(None) | Err((Failure::Forbidden, _)) => {}
+            Err(failure) => return Err(failure),
         }
+
         if !self.ask(input, was_allowed).await? {
             return Ok(false);
         }
@@ -124,6 +134,7 @@ impl Server {
         }
     }
 
+    /// Whether the server answers its health check.
     async fn is_alive(&self) -> bool {
         let base = self.endpoint.url.path().split_once("/v1/").map_or("", |(base, _)| base);
         let path = format!("{base}/health");
@@ -134,9 +145,13 @@ impl Server {
             body: None,
             answer_max: RESPONSE_BYTES_MAX,
         };
-        self.endpoint.call(&message, [TIMEOUT / 5; 2]).await.is_ok_and(|it| it.status == 200)
+        self.endpoint
+            .call(&message, [TIMEOUT / 5; 2])
+            .await
+            .is_ok_and(|response| response.status == 200)
     }
 
+    /// Evaluates the rule or package at `path` for `input`. Returns `None` if it is undefined.
     async fn evaluate(&self, path: &str, input: &str) -> Asked<Option<Value>> {
         let message = Message {
             method: "POST",
@@ -150,10 +165,15 @@ impl Server {
             Ok(response) => response,
             Err(NoResponse { why, is_too_long }) => {
                 // A policy that is slow for one input must not pass for an outage, which may allow everything.
-                let is_local = is_too_long || (began.elapsed() >= TIMEOUT && self.is_alive().await);
-                return Err((if is_local { Failure::Other } else { Failure::Unreachable }, why));
+                let is_only_this_input =
+                    is_too_long || (began.elapsed() >= TIMEOUT && self.is_alive().await);
+                return Err((
+                    if is_only_this_input { Failure::Other } else { Failure::Unreachable },
+                    why,
+                ));
             }
         };
+
         let failure = match response.status {
             200 => {
                 return opa::result_in(&response.body)
@@ -164,7 +184,9 @@ impl Server {
             502..=504 => Failure::Unreachable,
             _ => Failure::Other,
         };
-        let other = || (failure, format!("status {}: see the server's log", response.status));
-        Err(opa::policy_error(&response.body).map_or_else(other, |why| (Failure::Broken, why)))
+        Err(match opa::policy_error(&response.body) {
+            Some(why) => (Failure::Broken, why),
+            None => (failure, format!("status {}: see the server's log", response.status)),
+        })
     }
 }

@@ -36,6 +36,7 @@ pub(in crate::api) fn row(
     (api_key == ApiKey::Envelope.code() && is_between_brokers()).then_some(&ROW)
 }
 
+/// Wraps `content` in an envelope with the principal and the address of `caller`.
 fn enclose(caller: &Caller, content: Vec<u8>) -> EnvelopeRequest {
     let principal = caller.principal.to_wire();
     EnvelopeRequest {
@@ -70,6 +71,7 @@ pub fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
     })?;
     let code = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
     match (code, response.response_data) {
+        // The data are the offset after the change's records, the HTTP status, and the body.
         (ErrorCode::None, Some(mut data)) if data.len() >= 10 => {
             let end = data.get_i64();
             let status = data.get_u16();
@@ -82,33 +84,26 @@ pub fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
     }
 }
 
+/// Serves a broker's envelope: it gives the connection the identity of the broker's client, or has
+/// a change to write.
 fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let envelope: EnvelopeRequest = decode(&call, reader)?;
-    let unknown =
-        || Refusal::Unsupported { api_key: ApiKey::Envelope.code(), version: call.version };
-    let request = match &envelope.request_data {
-        data if data == ACT => None,
-        data => Some(read_change(data).ok_or_else(unknown)?),
+    let request = if envelope.request_data == ACT {
+        None
+    } else {
+        let unsupported =
+            Refusal::Unsupported { api_key: ApiKey::Envelope.code(), version: call.version };
+        Some(read_change(&envelope.request_data).ok_or(unsupported)?)
     };
+
     Ok(Box::pin(async move {
         let granted = call.check_cluster(&permissions::ENVELOPE).await;
         let session = granted.and_then(|()| handlers::envelope::session(&call, &envelope));
         drop(envelope);
+
         let answered = match (session, request) {
             (Err(code), _) => Err(code),
-            (Ok(session), None) => {
-                let successor = Arc::new(Session {
-                    misdirected: None,
-                    is_on_behalf: true,
-                    software: Default::default(),
-                    ..session
-                });
-                call.session
-                    .successor
-                    .set(successor)
-                    .map(|()| Bytes::new())
-                    .map_err(|_| ErrorCode::InvalidRequest)
-            }
+            (Ok(session), None) => act_for(&call, session).map(|()| Bytes::new()),
             (Ok(session), Some(request)) => {
                 let caller = Caller {
                     principal: session.authentication.with_groups(),
@@ -117,6 +112,7 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
                 write(&call.context, Asked::new(caller, request)).await
             }
         };
+
         let response = match answered {
             Ok(data) => EnvelopeResponse { response_data: Some(data), ..Default::default() },
             Err(code) => EnvelopeResponse { error_code: code.code(), ..Default::default() },
@@ -125,6 +121,15 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     }))
 }
 
+/// Makes the connection of `call` serve all further requests with the identity in `session`. It can
+/// do that only once.
+fn act_for(call: &Call, session: Session) -> Result<(), ErrorCode> {
+    let successor =
+        Session { misdirected: None, is_on_behalf: true, software: Default::default(), ..session };
+    call.session.successor.set(Arc::new(successor)).map_err(|_| ErrorCode::InvalidRequest)
+}
+
+/// Decodes the content of an envelope that [`change`] has made.
 fn read_change(data: &[u8]) -> Option<Request> {
     let data = data.strip_prefix(CHANGE)?;
     let end = data.iter().position(|byte| *byte == b'\n')?;

@@ -40,7 +40,7 @@ const STALLED_WAIT: Duration = Duration::from_millis(100);
 pub struct Caller {
     /// The sender's principal.
     pub principal: Principal,
-    /// Its address, for ACLs.
+    /// The sender's IP address, for ACLs.
     pub address: IpAddr,
 }
 
@@ -111,7 +111,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// An empty store that has not read the topic yet.
+    /// An empty store that has not read the topic yet. `route` says how to connect to other
+    /// brokers.
     pub fn new(route: Route) -> Self {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         Self {
@@ -142,7 +143,8 @@ impl Store {
 
     /// The loaded state, if it has reached the end of the topic at least once.
     pub fn whole(&self) -> Option<Arc<Loaded>> {
-        Some(self.loaded()).filter(|loaded| loaded.is_whole.load(Ordering::Acquire))
+        let loaded = self.loaded();
+        loaded.is_whole.load(Ordering::Acquire).then_some(loaded)
     }
 
     /// Whether requests may be answered from the state.
@@ -171,14 +173,15 @@ impl Store {
         self.latest().await.is_some()
     }
 
-    /// A state with all that is committed now. None if that takes too long.
+    /// Catches up, and returns a state with all records that are committed now. Returns `None` if
+    /// that takes too long.
     pub async fn latest(&self) -> Option<Arc<Loaded>> {
         let waiting = async {
             loop {
-                let request_catch_up = self.request_catch_up();
+                let request_number = self.request_catch_up();
                 let mut fulfilled = self.fulfilled.subscribe();
                 // Cannot fail: this store owns the channel's sender.
-                let _ = fulfilled.wait_for(|last| *last >= request_catch_up).await;
+                let _ = fulfilled.wait_for(|last| *last >= request_number).await;
                 // Check again that the registry is fully loaded: it may have been reset during the wait.
                 if let Some(loaded) = self.whole() {
                     return loaded;
@@ -188,13 +191,14 @@ impl Store {
         timeout(CATCH_UP_MAX, waiting).await.ok()
     }
 
-    /// A state with all that was committed a few seconds ago. None if catching up takes too long.
+    /// Returns a state with all records that were committed a few seconds ago, and catches up if
+    /// there is none. Returns `None` if that takes too long.
     pub(super) async fn recent(&self) -> Option<Arc<Loaded>> {
-        let age = self.confirmed_at.lock().map_or(Duration::MAX, |at| at.elapsed());
-        let Some(loaded) = self.whole().filter(|_| age < RECENT_MAX) else {
-            return self.confirm().await;
-        };
-        // Early, so that a steady reader never waits.
+        let age =
+            self.confirmed_at.lock().map_or(Duration::MAX, |confirmed_at| confirmed_at.elapsed());
+        let whole = if age < RECENT_MAX { self.whole() } else { None };
+        let Some(loaded) = whole else { return self.confirm().await };
+        // Catch up well before the state is too old, so that a steady reader never waits.
         if age > RECENT_MAX / 3 {
             self.request_catch_up();
         }

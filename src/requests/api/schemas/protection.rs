@@ -13,6 +13,7 @@ pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, A
     let image = context.image.load();
     let topic = image.topics.by_name(config.schema_registry_topic())?.clone();
     let is_served = config.schema_registry_listener().is_some();
+
     // Without its schemas, the ids in masked records could be registered again without tags.
     let advice = match context.guarded_topics().first() {
         Some(_) => "Topics with masked.tags depend on it.",
@@ -28,7 +29,8 @@ pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, A
     Some((topic, ApiError::new(ErrorCode::PolicyViolation, why)))
 }
 
-/// Refuses to give the topic another `cleanup.policy` than `compact`, or none.
+/// Refuses to give the protected schemas topic another `cleanup.policy` than `compact`. `policy` is
+/// `None` if the change deletes the setting or does not replace it as a whole.
 pub(in crate::api) fn check_policy(
     context: &Context,
     (kind, name): (i8, &str),
@@ -36,6 +38,11 @@ pub(in crate::api) fn check_policy(
 ) -> Result<(), ApiError> {
     let is_harmful =
         ResourceType(kind) == ResourceType::TOPIC && policy.map(str::trim) != Some("compact");
-    let guarded = is_harmful.then(|| protected(context)).flatten();
-    guarded.filter(|(topic, _)| *topic.name == *name).map_or(Ok(()), |(_, error)| Err(error))
+    if is_harmful
+        && let Some((topic, error)) = protected(context)
+        && *topic.name == *name
+    {
+        return Err(error);
+    }
+    Ok(())
 }

@@ -23,13 +23,17 @@ pub(in crate::api) enum Lack {
     Parsed(Vec<Unparsed>),
 }
 
-/// Like [`records::check`], with the strategies `wanted` for keys and values. An unknown id is finally refused only if
-/// the state `is_latest`. If a `lack` is set, the error is not final.
+/// Like [`records::check`], and also validates the schema ids by the strategies `wanted` for keys
+/// and values.
+///
+/// If `lack` is set on return, the error is not final: the caller must get that data and check
+/// again. An unknown id is finally refused only if the registry's state `is_latest`.
 pub(in crate::api) fn check(
     store: &Store,
     batch: Bytes,
     options: &Options<'_>,
-    (wanted, is_latest): ([Option<NameStrategy>; 2], bool),
+    wanted: [Option<NameStrategy>; 2],
+    is_latest: bool,
     lack: &mut Option<Lack>,
 ) -> Result<Validated, Rejected> {
     let Some(loaded) = store.whole() else {
@@ -42,6 +46,7 @@ pub(in crate::api) fn check(
             fault: None,
         });
     };
+
     let validator = |is_key, wanted: Option<NameStrategy>| {
         let strategy = match wanted? {
             NameStrategy::Topic => Strategy::Topic,
@@ -52,18 +57,21 @@ pub(in crate::api) fn check(
     };
     let mut keys = validator(true, wanted[0]);
     let mut values = validator(false, wanted[1]);
+
     let mut has_refused = false;
-    let mut judge = |record: &Record<'_>| {
-        let judged = check_side(&mut keys, record, record.key)
+    let mut check_record = |record: &Record<'_>| {
+        let result = check_side(&mut keys, record, record.key)
             .and_then(|()| check_side(&mut values, record, record.value));
-        has_refused |= judged.is_err();
-        judged
+        has_refused |= result.is_err();
+        result
     };
-    let checked = records::check_each(batch, options, Some(&mut judge));
+    let checked = records::check_each(batch, options, Some(&mut check_record));
+
+    // Find out whether a refusal is final.
     if has_refused {
         let validators = [keys, values].into_iter().flatten();
         let (missed, unparsed): (Vec<_>, Vec<_>) =
-            validators.map(|it| (it.has_missed, it.unparsed)).unzip();
+            validators.map(|validator| (validator.has_missed, validator.unparsed)).unzip();
         if missed.contains(&true) && !is_latest {
             *lack = Some(Lack::Latest);
         } else if unparsed.iter().any(|schemas| !schemas.is_empty()) {
@@ -82,7 +90,8 @@ fn check_side(
     record: &Record<'_>,
     data: Option<&[u8]>,
 ) -> Result<(), String> {
-    let (Some(validator), Some(data)) = (validator, data) else { return Ok(()) };
+    let Some(validator) = validator else { return Ok(()) };
+    let Some(data) = data else { return Ok(()) };
     if record.headers.is_empty() {
         return validator.check(None, data);
     }
@@ -103,6 +112,9 @@ impl Supplier {
         self.caught_up == Some(true)
     }
 
+    /// Gets the data that a check lacks: catches up with the schemas topic, or parses schemas on
+    /// another thread.
+    ///
     /// # Errors
     /// `REQUEST_TIMED_OUT`, after which producers try again.
     pub(in crate::api) async fn supply(
@@ -122,8 +134,11 @@ impl Supplier {
             Some(Lack::Parsed(unparsed)) => {
                 // A partly loaded state may lack referenced schemas, and that failure would be cached.
                 let loaded = store.whole().ok_or(ErrorCode::RequestTimedOut)?;
-                let parse =
-                    move |_: &Job| unparsed.iter().for_each(|schemas| schemas.parse(&loaded.state));
+                let parse = move |_: &Job| {
+                    for schemas in &unparsed {
+                        schemas.parse(&loaded.state);
+                    }
+                };
                 store.budget.share("validation").work(parse).await.is_some()
             }
         };

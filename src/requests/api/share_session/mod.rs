@@ -93,8 +93,9 @@ pub(crate) enum Outcome {
     Error,
 }
 
+/// A partition of a session that is not asleep.
 #[derive(Debug)]
-struct Known {
+struct SessionPartition {
     id: TopicIdPartition,
     /// Whether the next response must include the partition: it is new, or its last response had an error.
     is_due: bool,
@@ -102,7 +103,7 @@ struct Known {
     idle: u8,
 }
 
-impl Known {
+impl SessionPartition {
     const fn new(id: TopicIdPartition, is_due: bool) -> Self {
         Self { id, is_due, idle: 0 }
     }
@@ -113,7 +114,7 @@ struct Session {
     /// The epoch of the next request.
     epoch: i32,
     /// In reading order. Partitions that had records go to the end, so that none starves.
-    partitions: Vec<Known>,
+    partitions: Vec<SessionPartition>,
     /// The idle partitions that requests skip.
     sleepers: Sleepers,
     /// The connection that has started the session.
@@ -181,10 +182,11 @@ impl Shard {
             FINAL_EPOCH => Err(ErrorCode::ShareSessionNotFound),
             INITIAL_EPOCH if request.has_acknowledgements => Err(ErrorCode::InvalidRequest),
             INITIAL_EPOCH => self.start(member, request.named, connection, sessions_max),
-            epoch => self.go_on(member, epoch, request),
+            epoch => self.continue_session(member, epoch, request),
         }
     }
 
+    /// Starts a new session with the partitions `named`, in place of the member's old one.
     fn start(
         &mut self,
         member: &Member,
@@ -194,43 +196,58 @@ impl Shard {
     ) -> Result<Plan, ErrorCode> {
         self.end(member);
         let partitions = distinct(named);
-        let one_more = |count| (count < sessions_max).then_some(count + 1);
-        if self.counts().partitions + partitions.len() > PARTITIONS_MAX
-            || self.totals.sessions.fetch_update(Relaxed, Relaxed, one_more).is_err()
-        {
+
+        if self.counts().partitions + partitions.len() > PARTITIONS_MAX {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        let known = partitions.iter().map(|id| Known::new(*id, false)).collect();
+        // The count is shared by all shards, so it is checked and raised in one step.
+        self.totals
+            .sessions
+            .fetch_update(Relaxed, Relaxed, |count| (count < sessions_max).then_some(count + 1))
+            .map_err(|_| ErrorCode::ShareSessionLimitReached)?;
+
+        let remembered = partitions.iter().map(|id| SessionPartition::new(*id, false)).collect();
         let epoch = next_epoch(INITIAL_EPOCH);
         let connection = address(connection);
         self.totals.partitions.fetch_add(partitions.len(), Relaxed);
         self.connections.entry(connection).or_default().push(member.clone());
         self.sessions.insert(
             member.clone(),
-            Session { epoch, partitions: known, sleepers: Sleepers::default(), connection },
+            Session { epoch, partitions: remembered, sleepers: Sleepers::default(), connection },
         );
         Ok(Plan { partitions, kind: Kind::First })
     }
 
-    fn go_on(&mut self, member: &Member, epoch: i32, request: Request) -> Result<Plan, ErrorCode> {
+    /// Applies the changes of a later request to the member's session, and plans the partitions
+    /// that are awake.
+    fn continue_session(
+        &mut self,
+        member: &Member,
+        epoch: i32,
+        request: Request,
+    ) -> Result<Plan, ErrorCode> {
         let session = self.sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
+
         let before = session.len();
         session.change(request.named, &request.forgotten);
         let after = session.len();
-        let rest = self.totals.partitions.load(Relaxed) - before;
-        if after > before && rest + after > PARTITIONS_MAX {
+        let in_other_sessions = self.totals.partitions.load(Relaxed) - before;
+        if after > before && in_other_sessions + after > PARTITIONS_MAX {
             session.partitions.truncate(before.saturating_sub(session.sleepers.len()));
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         if after != before {
+            // The wrapping sum also subtracts, if the session has shrunk.
             self.totals.partitions.fetch_add(after.wrapping_sub(before), Relaxed);
         }
+
         session.epoch = next_epoch(epoch);
         session.wake();
-        let mut partitions: Vec<_> = session.partitions.iter().map(|known| known.id).collect();
+        let mut partitions: Vec<_> =
+            session.partitions.iter().map(|partition| partition.id).collect();
         if !partitions.is_empty() {
             // As in Kafka, each request begins with another partition.
             let first = epoch.unsigned_abs() as usize % partitions.len();
@@ -240,7 +257,7 @@ impl Shard {
     }
 
     /// The session of a plan, unless it has ended, or another request has changed it.
-    fn session_of(&mut self, member: &Member, plan: &Plan) -> Option<&mut Session> {
+    fn current_session(&mut self, member: &Member, plan: &Plan) -> Option<&mut Session> {
         let Kind::Next { next_epoch } = plan.kind else { return None };
         self.sessions.get_mut(member).filter(|session| session.epoch == next_epoch)
     }
@@ -248,28 +265,30 @@ impl Shard {
     /// Adds the sleeping partitions that have changed to a plan. Returns the source of further notifications, if some
     /// still sleep.
     pub(crate) fn extend(&mut self, member: &Member, plan: &mut Plan) -> Option<Arc<News>> {
-        let session = self.session_of(member, plan)?;
+        let session = self.current_session(member, plan)?;
         plan.partitions.extend(session.wake());
         (session.sleepers.len() > 0).then(|| session.sleepers.news.clone())
     }
 
-    /// After a response: lets those partitions sleep that have long been idle, and for which `subscribe` agrees.
+    /// After a response: puts the partitions to sleep that have long been idle, if `subscribe`
+    /// returns a subscription for them.
     pub(crate) fn let_sleep(
         &mut self,
         member: &Member,
         plan: &Plan,
         subscribe: impl Fn(TopicIdPartition, &Arc<News>, Slot) -> Option<Subscription>,
     ) {
-        let Some(Session { partitions, sleepers, .. }) = self.session_of(member, plan) else {
+        let Some(Session { partitions, sleepers, .. }) = self.current_session(member, plan) else {
             return;
         };
         let mut awake = partitions.len();
-        partitions.retain_mut(|known| {
-            if known.idle < IDLE_REQUESTS || awake <= AWAKE_MIN {
+        partitions.retain_mut(|partition| {
+            if partition.idle < IDLE_REQUESTS || awake <= AWAKE_MIN {
                 return true;
             }
-            known.idle = 0;
-            let sleeps = sleepers.add(known.id, |news, slot| subscribe(known.id, news, slot));
+            partition.idle = 0;
+            let sleeps =
+                sleepers.add(partition.id, |news, slot| subscribe(partition.id, news, slot));
             awake -= usize::from(sleeps);
             !sleeps
         });
@@ -331,24 +350,26 @@ impl Shard {
         self.totals.sessions.fetch_sub(1, Relaxed);
         self.totals.partitions.fetch_sub(session.len(), Relaxed);
         if let Some(members) = self.connections.get_mut(&session.connection) {
-            members.retain(|known| known != member);
+            members.retain(|other| other != member);
             if members.is_empty() {
                 self.connections.remove(&session.connection);
             }
         }
         // The member holds no records of the partitions that are asleep.
-        Some(session.partitions.iter().map(|known| known.id).collect())
+        Some(session.partitions.iter().map(|partition| partition.id).collect())
     }
 
     /// Ends the sessions that a closed connection has started, and returns them with their partitions.
     fn disconnected(&mut self, connection: &Arc<()>) -> Vec<(Member, Vec<TopicIdPartition>)> {
         let members = self.connections.remove(&address(connection)).unwrap_or_default();
         self.totals.evictions.fetch_add(members.len(), Relaxed);
-        let end = |member: Member| {
-            let partitions = self.end(&member)?;
-            Some((member, partitions))
-        };
-        members.into_iter().filter_map(end).collect()
+        members
+            .into_iter()
+            .filter_map(|member| {
+                let partitions = self.end(&member)?;
+                Some((member, partitions))
+            })
+            .collect()
     }
 
     /// Whether a member of the group has a session here.
@@ -376,63 +397,83 @@ impl Session {
     /// Wakes the sleeping partitions that have changed, and returns them.
     fn wake(&mut self) -> Vec<TopicIdPartition> {
         let woken = self.sleepers.take_woken();
-        self.partitions.extend(woken.iter().map(|id| Known::new(*id, false)));
+        self.partitions.extend(woken.iter().map(|id| SessionPartition::new(*id, false)));
         woken
     }
 
+    /// Adds the partitions `named` to the session, and removes those that are `forgotten`.
     fn change(&mut self, named: Vec<TopicIdPartition>, forgotten: &[TopicIdPartition]) {
         // The usual case: a request without changes.
         if named.is_empty() && forgotten.is_empty() {
             return;
         }
-        named.iter().chain(forgotten).for_each(|id| self.sleepers.remove(id));
-        let mut known: HashSet<_> = self.partitions.iter().map(|known| known.id).collect();
-        let added = named.into_iter().filter(|id| known.insert(*id));
-        self.partitions.extend(added.map(|id| Known::new(id, true)));
+
+        for id in named.iter().chain(forgotten) {
+            self.sleepers.remove(id);
+        }
+        let mut present: HashSet<_> =
+            self.partitions.iter().map(|partition| partition.id).collect();
+        for id in named {
+            if present.insert(id) {
+                self.partitions.push(SessionPartition::new(id, true));
+            }
+        }
         if !forgotten.is_empty() {
             let forgotten: HashSet<_> = forgotten.iter().collect();
-            self.partitions.retain(|known| !forgotten.contains(&known.id));
+            self.partitions.retain(|partition| !forgotten.contains(&partition.id));
         }
+
         if self.partitions.is_empty() {
             // Wake all sleeping partitions: a request without partitions would return at once instead of waiting.
             let asleep = std::mem::take(&mut self.sleepers).into_ids();
-            self.partitions.extend(asleep.into_iter().map(|id| Known::new(id, false)));
+            self.partitions.extend(asleep.into_iter().map(|id| SessionPartition::new(id, false)));
         }
     }
 
+    /// Records the `outcomes` of the partitions in `order`, and moves those with records to the end
+    /// of the reading order. Returns for each partition in `order` whether the response includes
+    /// it.
     fn update(&mut self, order: &[TopicIdPartition], outcomes: &[Outcome]) -> Vec<bool> {
         debug_assert_eq!(
             self.partitions.len(),
             order.len(),
             "the plan does not belong to this session epoch"
         );
-        let places: HashMap<_, _> =
-            order.iter().enumerate().map(|(place, id)| (*id, place)).collect();
+        let indexes: HashMap<_, _> =
+            order.iter().enumerate().map(|(index, id)| (*id, index)).collect();
         let mut included = vec![false; order.len()];
         let partitions = std::mem::take(&mut self.partitions);
-        let mut empty = Vec::with_capacity(partitions.len());
-        let mut full = Vec::new();
-        for mut known in partitions {
-            let place = places.get(&known.id).copied();
+        let mut without_records = Vec::with_capacity(partitions.len());
+        let mut with_records = Vec::new();
+
+        for mut partition in partitions {
+            let index = indexes.get(&partition.id).copied();
             let outcome =
-                place.and_then(|place| outcomes.get(place)).copied().unwrap_or(Outcome::Nothing);
-            if let Some(included) = place.and_then(|place| included.get_mut(place)) {
-                *included = known.is_due || outcome != Outcome::Nothing;
+                index.and_then(|index| outcomes.get(index)).copied().unwrap_or(Outcome::Nothing);
+            if let Some(index) = index {
+                included[index] = partition.is_due || outcome != Outcome::Nothing;
             }
-            known.is_due = outcome == Outcome::Error;
-            known.idle = if outcome == Outcome::Nothing { known.idle.saturating_add(1) } else { 0 };
-            if outcome == Outcome::Records { full.push(known) } else { empty.push(known) }
+
+            partition.is_due = outcome == Outcome::Error;
+            partition.idle =
+                if outcome == Outcome::Nothing { partition.idle.saturating_add(1) } else { 0 };
+            if outcome == Outcome::Records {
+                with_records.push(partition);
+            } else {
+                without_records.push(partition);
+            }
         }
-        empty.append(&mut full);
-        self.partitions = empty;
+
+        without_records.append(&mut with_records);
+        self.partitions = without_records;
         included
     }
 }
 
 /// Removes duplicate partitions, keeping the first of each.
 fn distinct(mut named: Vec<TopicIdPartition>) -> Vec<TopicIdPartition> {
-    let mut known = HashSet::with_capacity(named.len());
-    named.retain(|id| known.insert(*id));
+    let mut seen = HashSet::with_capacity(named.len());
+    named.retain(|id| seen.insert(*id));
     named
 }
 

@@ -17,8 +17,11 @@ const SHARDS: usize = 32;
 impl Default for ShareSessions {
     fn default() -> Self {
         let totals = Arc::default();
-        let shard = |_| Mutex::new(Shard { totals: Arc::clone(&totals), ..Shard::default() });
-        Self((0..SHARDS).map(shard).collect())
+        Self(
+            (0..SHARDS)
+                .map(|_| Mutex::new(Shard { totals: Arc::clone(&totals), ..Shard::default() }))
+                .collect(),
+        )
     }
 }
 
@@ -28,8 +31,8 @@ impl ShareSessions {
         self.0[0].lock().counts()
     }
 
-    /// The shard with all sessions of the member's group.
-    pub(crate) fn of(&self, member: &Member) -> MutexGuard<'_, Shard> {
+    /// Locks the shard that has all sessions of the member's group.
+    pub(crate) fn lock_shard(&self, member: &Member) -> MutexGuard<'_, Shard> {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&member.group);
         self.0[hash as usize % SHARDS].lock()
     }

@@ -26,7 +26,7 @@ impl Sleepers {
         self.subscriptions.into_keys().collect()
     }
 
-    /// Lets a partition sleep, if `subscribe` finds it idle. True if it does.
+    /// Puts a partition to sleep, if `subscribe` finds it idle. Returns whether it sleeps.
     pub(super) fn add(
         &mut self,
         id: TopicIdPartition,
@@ -34,12 +34,11 @@ impl Sleepers {
     ) -> bool {
         self.next_slot = self.next_slot.wrapping_add(1);
         let slot = self.next_slot;
-        let Some(subscription) = Some(slot)
-            .filter(|slot| !self.ids.contains_key(slot))
-            .and_then(|slot| subscribe(&self.news, slot))
-        else {
+        if self.ids.contains_key(&slot) {
             return false;
-        };
+        }
+        let Some(subscription) = subscribe(&self.news, slot) else { return false };
+
         self.ids.insert(slot, id);
         self.subscriptions.insert(id, (slot, subscription));
         true
@@ -56,7 +55,9 @@ impl Sleepers {
     pub(super) fn take_woken(&mut self) -> Vec<TopicIdPartition> {
         let mut woken = Vec::new();
         self.news.take(Level::Routine, |slot| woken.extend(self.ids.remove(&slot)));
-        woken.iter().for_each(|id| drop(self.subscriptions.remove(id)));
+        for id in &woken {
+            self.subscriptions.remove(id);
+        }
         woken
     }
 }

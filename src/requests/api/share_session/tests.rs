@@ -195,7 +195,10 @@ fn the_limit_and_the_end_of_a_connection_reach_all_shards() {
     let connection = Arc::default();
     let starts = |group: &usize| {
         let member = Member { group: group.to_string(), id: "m".into() };
-        sessions.of(&member).fetch(&member, request(0, &[0, 1], &[]), &connection, MANY).is_ok()
+        sessions
+            .lock_shard(&member)
+            .fetch(&member, request(0, &[0, 1], &[]), &connection, MANY)
+            .is_ok()
     };
     assert_eq!((0..100).filter(starts).count(), MANY);
     assert_eq!(sessions.counts(), SessionCounts { sessions: 10, partitions: 20, evictions: 0 });
