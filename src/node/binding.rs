@@ -26,34 +26,45 @@ use vltava_security::listener::ListenerSecurity;
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 4096;
 
+/// A listener with its bound socket.
 pub(super) struct Bound {
     pub(super) listener: Listener,
     pub(super) kind: ListenerKind,
     pub(super) socket: transport::Listener,
     pub(super) security: CurrentSecurity,
+    /// The load balancers that send the PROXY protocol to this listener.
     pub(super) balancers: Arc<[Range]>,
+    /// The bound address, with the port that the system has chosen if the setting has 0.
     pub(super) address: SocketAddr,
 }
 
 /// The bound port of a listener.
 pub(super) fn bound_port(bound: &Mutex<Vec<Bound>>, listener: &str) -> Option<u16> {
-    let bound = bound.lock();
-    let found = bound.iter().find(|bound| bound.listener.name == listener);
-    found.map(|bound| bound.address.port())
+    bound
+        .lock()
+        .iter()
+        .find(|bound| bound.listener.name == listener)
+        .map(|bound| bound.address.port())
 }
 
-/// Binds all listeners up front, so that a port in use fails the node's startup instead of a child actor.
+/// Binds all listeners up front, so that a port in use fails the node's startup instead of a child
+/// actor. `securities` are in the order of the setting `listeners`.
 pub(super) fn bind(
     config: &Config,
     securities: Vec<Result<ListenerSecurity, String>>,
     balancers: &[Range],
     transport: &Transport,
 ) -> Result<Vec<Bound>, Error> {
-    let all = config.listeners().iter().zip(securities);
-    all.map(|(listener, security)| open(listener, config, security, balancers, transport)).collect()
+    config
+        .listeners()
+        .iter()
+        .zip(securities)
+        .map(|(listener, security)| open(listener, config, security, balancers, transport))
+        .collect()
 }
 
-/// Binds a listener before or after the start of the node proper.
+/// Binds a single listener: one that answers before the node has started, or one that is added
+/// while it runs.
 pub(super) fn bind_one(
     listener: &Listener,
     config: &Config,
@@ -63,6 +74,7 @@ pub(super) fn bind_one(
     open(listener, config, ListenerSecurity::load(config, &listener.name), &balancers, transport)
 }
 
+/// Binds the socket of `listener`. Fails first if its `security` could not be loaded.
 fn open(
     listener: &Listener,
     config: &Config,
@@ -73,9 +85,13 @@ fn open(
     let security = security.map_err(|why| {
         Error::Config(format!("the listener {listener} cannot be protected: {why}"))
     })?;
-    let is_proxied =
-        config.proxy_protocol_listeners().iter().any(|it| it.eq_ignore_ascii_case(&listener.name));
+
+    let is_proxied = config
+        .proxy_protocol_listeners()
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(&listener.name));
     let balancers = if is_proxied { balancers.into() } else { Arc::default() };
+
     let socket = match transport {
         Transport::Tcp | Transport::Offered(_) => bind_host(&listener.host, listener.port, config)
             .and_then(|socket| {
@@ -91,8 +107,9 @@ fn open(
     };
     let socket = socket.map_err(Error::io(format!("the listener {listener} cannot be opened")))?;
     let address = socket.local_addr()?;
-    let controller = config.is_controller_listener(&listener.name);
-    let kind = if controller { ListenerKind::Controller } else { ListenerKind::Broker };
+
+    let is_controller = config.is_controller_listener(&listener.name);
+    let kind = if is_controller { ListenerKind::Controller } else { ListenerKind::Broker };
     let security = Arc::new(ArcSwap::from_pointee(security));
     Ok(Bound { listener: listener.clone(), kind, socket, security, balancers, address })
 }
@@ -143,8 +160,9 @@ fn backlog(config: &Config) -> i32 {
     if is_set { config.socket_listen_backlog_size() } else { BACKLOG }
 }
 
-/// A socket with the sizes that the configuration sets; connections inherit them from the listening socket. Without a
-/// setting the system chooses the buffers of each connection.
+/// Binds a socket to `address`, with the buffer sizes that the configuration sets. Connections
+/// inherit them from the listening socket. Without a setting the system chooses the buffers of each
+/// connection.
 fn bind_address(address: SocketAddr, config: &Config) -> std::io::Result<Socket> {
     let is_set = |key: &str| config.originals().contains_key(key);
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
@@ -152,6 +170,7 @@ fn bind_address(address: SocketAddr, config: &Config) -> std::io::Result<Socket>
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         socket.set_only_v6(false)?;
     }
+
     // A buffer size of −1 keeps the system's default.
     if let Ok(bytes) = usize::try_from(config.socket_receive_buffer_bytes())
         && is_set("socket.receive.buffer.bytes")
@@ -163,6 +182,7 @@ fn bind_address(address: SocketAddr, config: &Config) -> std::io::Result<Socket>
     {
         socket.set_send_buffer_size(bytes)?;
     }
+
     socket.bind(&address.into())?;
     socket.set_nonblocking(true)?;
     Ok(socket)

@@ -10,7 +10,8 @@ use vltava_config::Config;
 use vltava_protocol::types::without_brackets;
 use vltava_requests::net::limits::{Bounds, ConnectionLimits, ListenerBounds};
 
-/// Applies the limits of changed configurations in their order, though some need look-ups of host names.
+/// Applies the limits of changed configurations. Some changes need slow look-ups of host names, and
+/// must not overwrite the limits of a later change.
 pub(super) struct ConnectionBoundsUpdater {
     limits: Arc<ConnectionLimits>,
     /// The sequence number of the latest configuration change.
@@ -29,8 +30,12 @@ impl ConnectionBoundsUpdater {
             *latest += 1;
             *latest
         };
-        let is_name = |(host, _): (String, _)| host.parse::<IpAddr>().is_err();
-        if config.max_connections_per_ip_overrides().into_iter().any(is_name) {
+
+        let has_host_names = config
+            .max_connections_per_ip_overrides()
+            .into_iter()
+            .any(|(host, _)| host.parse::<IpAddr>().is_err());
+        if has_host_names {
             let updater = self.clone();
             let config = config.clone();
             drop(vltava_runtime::blocking::spawn_blocking(move || updater.apply(number, &config)));
@@ -49,7 +54,7 @@ impl ConnectionBoundsUpdater {
     }
 }
 
-/// The limits on connections.
+/// The limits on connections that `config` sets. Blocks if it must look up host names.
 pub(super) fn connection_bounds(config: &Config) -> Bounds {
     let bound = |value: i32| usize::try_from(value).unwrap_or(usize::MAX);
     let overrides = config.max_connections_per_ip_overrides().into_iter();
@@ -64,7 +69,7 @@ pub(super) fn connection_bounds(config: &Config) -> Bounds {
         listeners: config
             .listeners()
             .iter()
-            .map(|one| listener_bounds(config, &one.name))
+            .map(|listener| listener_bounds(config, &listener.name))
             .collect(),
         request_bytes: usize::try_from(config.queued_max_request_bytes())
             .ok()
@@ -72,29 +77,29 @@ pub(super) fn connection_bounds(config: &Config) -> Bounds {
     }
 }
 
-/// The addresses of a host, which is given as one of them or by its name.
+/// The IP addresses of `host`, which is an address or a name.
 fn addresses(host: &str) -> Vec<IpAddr> {
-    match without_brackets(host).parse() {
-        Ok(ip) => vec![ip],
-        Err(_) => (host, 0)
-            .to_socket_addrs()
-            .map(|found| found.map(|address| address.ip()).collect())
-            .unwrap_or_else(|error| {
-                tracing::warn!(host, %error, "max.connections.per.ip.overrides: cannot resolve this host");
-                Vec::new()
-            }),
+    if let Ok(ip) = without_brackets(host).parse() {
+        return vec![ip];
+    }
+    match (host, 0).to_socket_addrs() {
+        Ok(addresses) => addresses.map(|address| address.ip()).collect(),
+        Err(error) => {
+            tracing::warn!(host, %error, "max.connections.per.ip.overrides: cannot resolve this host");
+            Vec::new()
+        }
     }
 }
 
 /// The limits of one listener: `listener.name.<listener>.max.connections` and `.max.connection.creation.rate`.
 fn listener_bounds(config: &Config, name: &str) -> (String, ListenerBounds) {
-    let own = |key: &str| {
+    let setting = |key: &str| {
         let text = config.get(&format!("listener.name.{}.{key}", name.to_lowercase()))?;
         text.trim().parse::<usize>().ok()
     };
     let bounds = ListenerBounds {
-        max: own("max.connections").unwrap_or(usize::MAX),
-        creation_rate: own("max.connection.creation.rate").unwrap_or(usize::MAX),
+        max: setting("max.connections").unwrap_or(usize::MAX),
+        creation_rate: setting("max.connection.creation.rate").unwrap_or(usize::MAX),
         is_for_nodes: config.is_for_nodes(name)
             && config.broker_listeners().any(|other| other.name != name),
     };

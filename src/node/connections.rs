@@ -44,10 +44,13 @@ impl Routes {
 
     /// Routes over `transport`, secured as the settings say.
     pub(super) fn new(config: &Config, transport: &Transport) -> Result<Self, Error> {
-        Ok(Self::of(Outbound::load(config).map_err(Error::Config)?, transport))
+        Ok(Self::with_security(Outbound::load(config).map_err(Error::Config)?, transport))
     }
 
-    pub(super) fn of(Outbound { brokers, controllers }: Outbound, transport: &Transport) -> Self {
+    pub(super) fn with_security(
+        Outbound { brokers, controllers }: Outbound,
+        transport: &Transport,
+    ) -> Self {
         let route = |security| Route { transport: transport.clone(), security };
         Self { brokers: route(brokers), controllers: route(controllers) }
     }
@@ -109,13 +112,16 @@ pub(super) async fn ask_members<K: Ord>(
     kind: ListenerKind,
     addresses: impl IntoIterator<Item = (K, String)>,
 ) -> BTreeMap<K, Result<Answer, String>> {
-    let ask = |(key, address): (K, String)| {
-        let pool = pool.clone();
-        (key, task::spawn(async move { membership::ask(&pool, &address, kind).await }))
-    };
-    let asked: Vec<_> = addresses.into_iter().map(ask).collect();
+    let tasks: Vec<_> = addresses
+        .into_iter()
+        .map(|(key, address)| {
+            let pool = pool.clone();
+            (key, task::spawn(async move { membership::ask(&pool, &address, kind).await }))
+        })
+        .collect();
+
     let mut answers = BTreeMap::new();
-    for (key, answer) in asked {
+    for (key, answer) in tasks {
         let answer = answer.await.map_err(|error| error.to_string());
         answers.insert(key, answer.and_then(|answer| answer.map_err(|error| error.to_string())));
     }

@@ -20,7 +20,8 @@ use vltava_transactions::state::Status;
 /// The interval between two checks whether a transaction's markers are written.
 const CHECK: Duration = Duration::from_millis(2);
 
-/// True if the work is done. False if another node has to do it, or this one later. The error is for the user.
+/// `true` if the work is done, and `false` if another node has to do it, or this node later. The
+/// error is for the user.
 pub type Outcome = Result<bool, String>;
 
 /// The controls of a node that serves.
@@ -37,7 +38,8 @@ impl Controls {
     /// Ends the sessions of a group's members, if this node is its coordinator.
     pub async fn expire_group(&self, group_id: &str) -> Outcome {
         let request = GroupRequest::ExpireSessions(group_id.to_owned());
-        let code = match self.0.context.groups.ask(group_id, request).await {
+        let reply = self.0.context.groups.ask(group_id, request).await;
+        let code = match reply {
             _ if !self.has_topic(OFFSETS_TOPIC) => ErrorCode::GroupIdNotFound,
             Ok(GroupReply::ExpireSessions(code)) | Err(code) => code,
             Ok(_) => ErrorCode::UnknownServerError,
@@ -54,18 +56,21 @@ impl Controls {
         self.abort(id, Err(format!("the transactional id '{id}' has no open transaction"))).await
     }
 
-    /// Ends the sessions and transactions that this node coordinates. In a saved cluster their clients do not exist.
+    /// Ends all sessions and transactions that this node coordinates. It is for a cluster that
+    /// starts from saved data, whose clients no longer exist.
     pub async fn expire_clients(&self) -> Outcome {
         let groups = &self.0.context.groups;
         let transactions = &self.0.context.transactions;
+        // Some shards have not started yet.
         if groups.led().len() != self.led_count(OFFSETS_TOPIC)
             || transactions.led().len() != self.led_count(TRANSACTION_TOPIC)
         {
             return Ok(false);
         }
+
         let mut is_done = true;
-        let all = Arc::new(describe::Filters::new(&Default::default()));
-        for reply in groups.ask_all(|| GroupRequest::List(all.clone())).await {
+        let no_filters = Arc::new(describe::Filters::new(&Default::default()));
+        for reply in groups.ask_all(|| GroupRequest::List(no_filters.clone())).await {
             let Ok(GroupReply::List(listed)) = reply else { return Ok(false) };
             is_done &= listed.error_code == ErrorCode::None.code();
             for group in listed.groups {
@@ -73,12 +78,16 @@ impl Controls {
                 is_done &= self.expire_group(&group.group_id).await != Ok(false);
             }
         }
-        let all =
+
+        let no_filters =
             Arc::new(list::Filters::new(Default::default()).map_err(|code| code.to_string())?);
-        for reply in transactions.ask_all(|| TransactionRequest::List(all.clone())).await {
+        for reply in transactions.ask_all(|| TransactionRequest::List(no_filters.clone())).await {
             let Ok(TransactionReply::List(listed)) = reply else { return Ok(false) };
-            for one in listed.iter().filter(|one| one.transaction_state == Status::Ongoing.name()) {
-                is_done &= self.abort(&one.transactional_id, Ok(true)).await?;
+            for transaction in listed
+                .iter()
+                .filter(|transaction| transaction.transaction_state == Status::Ongoing.name())
+            {
+                is_done &= self.abort(&transaction.transactional_id, Ok(true)).await?;
             }
         }
         Ok(is_done)
@@ -87,15 +96,21 @@ impl Controls {
     /// The number of a topic's partitions that this node leads.
     fn led_count(&self, name: &str) -> usize {
         let image = self.0.image.load();
-        let topics = image.topics.by_name(name).into_iter();
-        let partitions = topics.flat_map(|topic| topic.partitions.iter());
-        partitions.filter(|(_, one)| one.leader == self.0.config.node_id()).count()
+        let Some(topic) = image.topics.by_name(name) else { return 0 };
+        topic
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.leader == self.0.config.node_id())
+            .count()
     }
 
+    /// Aborts the open transaction of `id`, and waits for its markers. Returns `none_open` if there
+    /// is no such transaction.
     async fn abort(&self, id: &str, none_open: Outcome) -> Outcome {
         if !self.has_topic(TRANSACTION_TOPIC) {
             return none_open;
         }
+
         let shards = &self.0.context.transactions;
         let Ok(fresh_id) = fresh_producer_id(&self.0.context).await else { return Ok(false) };
         let request = TransactionRequest::Expire { transactional_id: id.to_owned(), fresh_id };
@@ -105,6 +120,7 @@ impl Controls {
             Ok(reply) => return outcome(reply.error()),
             Err(code) => return outcome(code),
         }
+
         let describe = || TransactionRequest::Describe { transactional_id: id.to_owned() };
         while let Ok(TransactionReply::Describe(described)) = shards.ask(id, describe()).await
             && described.transaction_state == Status::PrepareAbort.name()
@@ -130,8 +146,8 @@ impl Controls {
         let mut shown = self.0.context.shown.subscribe();
         // The waits cannot fail: the node's parts own the senders.
         let _ = standing.wait_for(|(state, _)| *state == State::ShuttingDown).await;
-        let me = self.0.config.node_id();
-        let _ = shown.wait_for(|_| !self.0.image.load().cluster.is_alive(me)).await;
+        let node_id = self.0.config.node_id();
+        let _ = shown.wait_for(|_| !self.0.image.load().cluster.is_alive(node_id)).await;
         Ok(true)
     }
 

@@ -21,19 +21,28 @@ pub(super) fn failed(logs: &LogManager) -> Vec<Uuid> {
 
 /// The ids of the directories that take no new partitions; none if the cluster's metadata cannot store them.
 pub(super) fn cordoned(logs: &LogManager, config: &Config, image: &Image) -> Option<Vec<Uuid>> {
-    let own = config.log_dirs();
-    // The metadata log may have a directory of its own, which takes no partitions either.
-    let is_closed =
-        |dir: &&LogDir| config.is_cordoned(dir.path()) || own.iter().all(|one| one != dir.path());
-    let dirs = logs.dirs().iter().filter(is_closed);
-    let ids = dirs.filter_map(|dir| dir.properties()?.directory_id).collect();
-    image.features.metadata_version().is_cordoned_log_dirs_supported().then_some(ids)
+    if !image.features.metadata_version().is_cordoned_log_dirs_supported() {
+        return None;
+    }
+    let log_dirs = config.log_dirs();
+    let ids = logs
+        .dirs()
+        .iter()
+        // The metadata log may have a directory of its own, which takes no partitions either.
+        .filter(|dir| {
+            config.is_cordoned(dir.path()) || log_dirs.iter().all(|path| path != dir.path())
+        })
+        .filter_map(|dir| dir.properties()?.directory_id)
+        .collect();
+    Some(ids)
 }
 
 /// Handles past and future failures of log directories, and reserves space for the case that a disk gets full.
 pub(super) fn watch(parts: &Arc<NodeParts>) {
-    let working = parts.logs.dirs().iter().filter(|dir| !dir.is_offline());
-    working.for_each(|dir| dir.room().keep_reserve());
+    for dir in parts.logs.dirs().iter().filter(|dir| !dir.is_offline()) {
+        dir.room().keep_reserve();
+    }
+
     // A strong reference would be a cycle: `NodeParts` owns the log directories.
     let weak = Arc::downgrade(parts);
     parts.logs.on_failure(move || {
@@ -50,17 +59,18 @@ fn handle_failures(parts: &NodeParts) {
     if !logs.dirs().iter().any(LogDir::is_offline) {
         return;
     }
+
     parts.table.take_offline(|log_dir| logs.dirs().get(log_dir).is_none_or(LogDir::is_offline));
     // If the broker lifecycle actor is down, it reads the failed directories when it starts.
     let _ = parts.features.broker.lifecycle.try_send(DirsFailed);
+
     let metadata_dir = parts.config.metadata_log_dir();
-    let is_metadata = |dir: &LogDir| dir.path() == metadata_dir && dir.is_offline();
-    let own = parts.config.log_dirs();
+    let log_dirs = parts.config.log_dirs();
     // A directory for the metadata log alone does not count as usable: if the broker went on with only that directory,
     // new partitions would fill it.
     let mut with_partitions =
-        logs.dirs().iter().filter(|dir| own.iter().any(|one| one == dir.path()));
-    if logs.dirs().iter().any(is_metadata) {
+        logs.dirs().iter().filter(|dir| log_dirs.iter().any(|path| path == dir.path()));
+    if logs.dirs().iter().any(|dir| dir.path() == metadata_dir && dir.is_offline()) {
         parts.lost.send_replace(Some("the directory of the metadata log has failed".to_owned()));
     } else if parts.config.is_broker() && with_partitions.all(LogDir::is_offline) {
         parts.lost.send_replace(Some("all log directories have failed".to_owned()));

@@ -111,12 +111,16 @@ impl Node {
     /// Injects a fault into the disk of a directory.
     pub fn set_disk_fault(&self, dir: &Path, fault: Fault) {
         let logs = &self.parts.logs;
-        logs.find_dir(dir).into_iter().for_each(|at| logs.devices()[at].set_fault(Some(fault)));
+        if let Some(index) = logs.find_dir(dir) {
+            logs.devices()[index].set_fault(Some(fault));
+        }
     }
 
     /// Ends all injected disk faults.
     pub fn end_disk_faults(&self) {
-        self.parts.logs.devices().iter().for_each(|device| device.set_fault(None));
+        for device in self.parts.logs.devices().iter() {
+            device.set_fault(None);
+        }
     }
 
     /// Whether the node has found that one of its disks hangs, and does not trust that disk again yet.

@@ -23,10 +23,12 @@ pub(crate) struct Check {
     pub(crate) peers: Arc<Peers>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) standing: watch::Receiver<(State, i64)>,
+    /// The free space at which a volume counts as full.
     pub(crate) least: FreeSpace,
     pub(crate) interval: Duration,
 }
 
+/// The result of one check of all volumes.
 enum Volumes {
     /// This directory of this broker has too little free space.
     Low(NodeId, String),
@@ -36,14 +38,17 @@ enum Volumes {
 }
 
 impl Check {
+    /// Checks the volumes at intervals, once the broker runs, and stops or releases its producers.
     pub(crate) async fn run(mut self) {
         // Cannot fail while the node runs: it owns the sender.
         let _ = self.standing.wait_for(|(state, _)| *state == State::Running).await;
         let mut last_low = Instant::now();
+
         loop {
-            match self.look().await {
+            match self.check_volumes().await {
                 Volumes::Low(broker, log_dir) => {
                     last_low = Instant::now();
+                    // `stop_producers` returns the earlier state, so each change is logged once.
                     if !self.quotas.stop_producers(true) {
                         let limit = match self.least {
                             FreeSpace::Bytes(bytes) => format!("{bytes} bytes"),
@@ -68,28 +73,31 @@ impl Check {
         }
     }
 
-    async fn look(&self) -> Volumes {
+    /// Asks each live broker for the space of its log directories, until one is low.
+    async fn check_volumes(&self) -> Volumes {
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
         let image = self.peers.image.load_full();
         let brokers: Vec<NodeId> = image.cluster.alive_brokers().map(|broker| broker.id).collect();
-        let mut found = Volumes::Enough;
+
+        let mut volumes = Volumes::Enough;
         for broker in brokers {
             let answer = self.peers.ask(broker, &request).await;
             let Some(answer) = answer.ok().filter(|answer| answer.error_code == 0) else {
                 tracing::warn!(broker, "cannot learn the free space of a broker's volumes");
-                found = Volumes::Unknown;
+                volumes = Volumes::Unknown;
                 continue;
             };
+
             for dir in answer.results {
                 // An offline directory has no sizes.
-                if let (Ok(free), Ok(total)) =
-                    (dir.usable_bytes.try_into(), dir.total_bytes.try_into())
+                if let Ok(free) = dir.usable_bytes.try_into()
+                    && let Ok(total) = dir.total_bytes.try_into()
                     && self.least.is_reached(free, total)
                 {
                     return Volumes::Low(broker, dir.log_dir);
                 }
             }
         }
-        found
+        volumes
     }
 }

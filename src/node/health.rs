@@ -36,7 +36,8 @@ pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
             let parts = parts.clone();
             Box::pin(async move {
                 problems::check_free_space(&parts.context).await;
-                // It looks at all partitions, and this thread also accepts connections and sends heartbeats.
+                // On the blocking pool: it walks all partitions, and this thread accepts
+                // connections and sends heartbeats.
                 let causes = spawn_blocking(move || unready(&parts)).await;
                 causes.unwrap_or_else(|error| vec![error.to_string()])
             })
@@ -46,14 +47,18 @@ pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
 
 /// Pings `threads` from the node's control thread, and lists those that do not answer in time.
 pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
-    let ask = |thread: &ArbiterHandle| {
-        let (answer, answered) = oneshot::channel::<()>();
-        (thread.spawn_fn(move || drop(answer)), answered)
-    };
-    let asked: Vec<_> = threads.iter().map(ask).collect();
+    // A thread answers by running the closure, which drops the sender.
+    let pings: Vec<_> = threads
+        .iter()
+        .map(|thread| {
+            let (answer, answered) = oneshot::channel::<()>();
+            (thread.spawn_fn(move || drop(answer)), answered)
+        })
+        .collect();
+
     let deadline = Instant::now() + ANSWER_MAX;
     let mut causes = Vec::new();
-    for (number, (is_alive, answered)) in asked.into_iter().enumerate() {
+    for (number, (is_alive, answered)) in pings.into_iter().enumerate() {
         if !is_alive {
             causes.push(format!("thread {number} has ended"));
         } else if timeout_at(deadline, answered).await.is_err() {
@@ -82,13 +87,17 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
             }
             State::Running if image.cluster.is_alive(node_id) => {
                 let lacks_key = |id| {
-                    parts.table.get(&id).is_some_and(|one| one.missing_key(&parts.logs).is_some())
+                    parts
+                        .table
+                        .get(&id)
+                        .is_some_and(|replica| replica.missing_key(&parts.logs).is_some())
                 };
                 lagging(&image, node_id, lacks_key)
             }
             State::Running | State::Recovery => Some("the broker is fenced".to_owned()),
         });
     }
+
     if !parts.quorum.hears_leader() {
         causes.push("no active controller is known".to_owned());
     } else if causes.is_empty() && parts.image.load().features.metadata_version.is_none() {
@@ -98,12 +107,15 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     if parts.quorum.is_joining() {
         causes.push("the controller is not a voter yet".to_owned());
     }
+
     causes.extend(problems::unready(&parts.context).into_iter().map(|problem| problem.text));
     causes
 }
 
-/// The replicas of a node that are not in sync. Those that a reassignment is adding do not count. Neither do those
-/// whose key all followers lack: one missing key must not take all brokers out of service.
+/// Describes the replicas of a node that are not in sync, if there are any.
+///
+/// Replicas that a reassignment is adding do not count. Neither do those whose master key all
+/// followers lack: one missing key must not take all brokers out of service.
 pub(super) fn lagging(
     image: &Image,
     node_id: NodeId,
@@ -125,6 +137,7 @@ pub(super) fn lagging(
             }
         }
     }
+
     let more = if count > NAMED_MAX { ", …" } else { "" };
     (count > 0).then(|| format!("{count} replicas are not in sync: {}{more}", names.join(", ")))
 }

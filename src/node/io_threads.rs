@@ -22,12 +22,13 @@ const WRITERS_MAX: usize = 4;
 pub(super) struct Threads {
     /// Threads supplied by the caller. If set, the first of them also does the work of all other kinds of threads.
     given: Option<Arc<[ArbiterHandle]>>,
-    pub(super) own: Vec<Arbiter>,
+    /// The threads that were started here.
+    pub(super) started: Vec<Arbiter>,
 }
 
 impl Threads {
     pub(super) const fn new(given: Option<Arc<[ArbiterHandle]>>) -> Self {
-        Self { given, own: Vec::new() }
+        Self { given, started: Vec::new() }
     }
 
     /// The threads that serve connections.
@@ -35,12 +36,13 @@ impl Threads {
         if let Some(given) = &self.given {
             return given.clone();
         }
-        let start = |number| {
-            let thread = self.start_relayed(&format!("serving-{number}"));
-            thread.spawn_fn(|| vltava_runtime::blocking::set_serving(true));
-            thread
-        };
-        (0..serving_count(config, cores())).map(start).collect()
+        (0..serving_count(config, cores()))
+            .map(|number| {
+                let thread = self.start_relayed(&format!("serving-{number}"));
+                thread.spawn_fn(|| vltava_runtime::blocking::set_serving(true));
+                thread
+            })
+            .collect()
     }
 
     /// Starts the threads for long requests: one for every four that serve connections.
@@ -52,7 +54,8 @@ impl Threads {
         }
     }
 
-    /// The threads of the group coordinators, as many. The assignment of a large group cannot be cut into slices.
+    /// The threads of the group coordinators: one for every four that serve connections. They are
+    /// separate, because the assignment of a large group cannot be cut into slices.
     pub(super) fn groups(&mut self, config: &Config) -> Arc<[ArbiterHandle]> {
         if let Some(given) = &self.given {
             return given.clone();
@@ -63,26 +66,32 @@ impl Threads {
 
     /// The threads that write the partitions of each log directory.
     pub(super) fn writers(&mut self, config: &Config, logs: &LogManager) -> Writers {
-        let own = config.log_dirs();
-        let each = serving_count(config, cores()).div_ceil(3).min(WRITERS_MAX);
+        let log_dirs = config.log_dirs();
+        let threads_per_dir = serving_count(config, cores()).div_ceil(3).min(WRITERS_MAX);
         // The metadata log may have a directory of its own, which comes last and takes no partitions.
-        let dirs = logs
+        let dir_count = logs
             .dirs()
             .iter()
-            .filter(|dir| config.is_broker() && own.iter().any(|one| one == dir.path()));
-        let mut start = |at| {
-            (0..each).map(|number| self.start_relayed(&format!("writer-{at}-{number}"))).collect()
-        };
-        Writers::new((0..dirs.count()).map(&mut start).collect())
+            .filter(|dir| config.is_broker() && log_dirs.iter().any(|path| path == dir.path()))
+            .count();
+
+        let threads = (0..dir_count).map(|index| {
+            (0..threads_per_dir)
+                .map(|number| self.start_relayed(&format!("writer-{index}-{number}")))
+                .collect()
+        });
+        Writers::new(threads.collect())
     }
 
     /// The thread for the actor that writes the metadata log.
     pub(super) fn quorum(&mut self, config: &Config, logs: &LogManager) -> Host {
-        let device = logs.find_dir(&config.metadata_log_dir()).map(|at| logs.devices()[at].clone());
+        let device =
+            logs.find_dir(&config.metadata_log_dir()).map(|index| logs.devices()[index].clone());
         Host { thread: self.given.is_none().then(|| self.start("quorum")), device }
     }
 
-    /// A thread that records pass.
+    /// Starts a thread on the path of records, which is woken once for many messages
+    /// (`runtime::relay`).
     fn start_relayed(&mut self, name: &str) -> ArbiterHandle {
         let thread = self.start(name);
         if self.given.is_none() {
@@ -91,7 +100,7 @@ impl Threads {
         thread
     }
 
-    /// A thread that lets all others come first, as do the helpers that it starts.
+    /// Starts a thread of low priority. The helper threads that it starts inherit that.
     pub(super) fn start_yielding(&mut self, name: &str) -> ArbiterHandle {
         let thread = self.start(name);
         if self.given.is_none() {
@@ -104,7 +113,7 @@ impl Threads {
         thread
     }
 
-    /// A thread with a name for `top` and `perf`.
+    /// Starts a thread with a name for `top` and `perf`.
     pub(super) fn start(&mut self, name: &str) -> ArbiterHandle {
         if let Some(given) = self.given.as_ref().and_then(|given| given.first()) {
             return given.clone();
@@ -113,7 +122,7 @@ impl Threads {
         let handle = arbiter.handle();
         let name = name.to_owned();
         handle.spawn_fn(move || vltava_runtime::system::system().name_thread(&name));
-        self.own.push(arbiter);
+        self.started.push(arbiter);
         handle
     }
 }
@@ -128,6 +137,8 @@ fn serving_count(config: &Config, cores: usize) -> usize {
     let count = |value| usize::try_from(value).unwrap_or(0);
     let by_cores = cores * 3 / 4;
     match (count(config.serving_threads()), count(config.num_network_threads())) {
+        // `serving.threads` is 0 unless it is set. `num.network.threads` counts only if it was
+        // lowered.
         (0, fewer) if fewer < KAFKA_NETWORK_THREADS => by_cores.min(fewer).max(1),
         (0, _) => by_cores.max(1),
         (forced, _) => forced,

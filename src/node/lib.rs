@@ -114,21 +114,14 @@ pub struct Running {
 }
 
 impl Running {
-    fn of(parts: &Arc<NodeParts>) -> Self {
+    fn from_parts(parts: &Arc<NodeParts>) -> Self {
+        let features = &parts.features;
         Self {
             controls: Controls(parts.clone()),
             addresses: parts.addresses(),
-            metrics_address: parts
-                .features
-                .metrics
-                .as_ref()
-                .and_then(|socket| socket.local_addr().ok()),
-            console_url: parts.features.console.as_ref().and_then(|console| console.endpoint.url()),
-            registry_url: parts
-                .features
-                .registry
-                .as_ref()
-                .and_then(|gateway| gateway.endpoint.url()),
+            metrics_address: features.metrics.as_ref().and_then(|socket| socket.local_addr().ok()),
+            console_url: features.console.as_ref().and_then(|console| console.endpoint.url()),
+            registry_url: features.registry.as_ref().and_then(|gateway| gateway.endpoint.url()),
         }
     }
 
@@ -137,7 +130,7 @@ impl Running {
         self.controls.clone()
     }
 
-    /// The address of its first broker listener: `host:port`.
+    /// The address of the node's first broker listener: `host:port`.
     pub fn broker_address(&self) -> String {
         self.addresses.first().map(|(_, address)| address.to_string()).unwrap_or_default()
     }
@@ -167,16 +160,17 @@ pub fn run(
     first: FirstStart,
     ready: Box<dyn FnOnce(&Running)>,
 ) -> Result<(), Error> {
-    let notifier = Rc::new(Notifier::of_process());
-    let outcome = actix_rt::System::new().block_on(live(config, first, ready, notifier.clone()));
+    let notifier = Rc::new(Notifier::from_environment());
+    let outcome =
+        actix_rt::System::new().block_on(start_and_serve(config, first, ready, notifier.clone()));
     if let Err(error) = &outcome {
         notifier.failed(&error.to_string());
     }
     outcome
 }
 
-/// Runs a node from its prepared parts until it ends.
-async fn live(
+/// Starts a node, lets it serve, and stops it: the steps at the top of this file.
+async fn start_and_serve(
     config: Config,
     first: FirstStart,
     ready: Box<dyn FnOnce(&Running)>,
@@ -188,6 +182,9 @@ async fn live(
     wiring::listeners::look_up_host_name(&config);
     let environment = Environment::default();
     let mut signals = StopSignals::default();
+
+    // A recovery of the quorum that was ordered for this start, and the formatting of an empty
+    // disk, come first.
     recover::order::carry_out(&config, &environment).await?;
     if config.controller_quorum_auto_format_enable() {
         tokio::select! {
@@ -197,25 +194,28 @@ async fn live(
             () = notifier.unformatted() => {}
         }
     }
+
     let parts = Arc::new(NodeParts::prepare(config, environment)?);
     let version = env!("CARGO_PKG_VERSION");
     let node_id = parts.config.node_id();
     let log_dirs = in_brackets(parts.config.log_dirs().iter().map(|dir| dir.display()));
     tracing::info!(version, cluster_id = parts.cluster_id, node_id, %log_dirs, "starting");
     warn_of_factors(&parts.config);
+
     let (ended, mut end) = oneshot::channel();
-    let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
-    let root = root.start();
+    let root = tree::build(&parts).on_end(move |end| drop(ended.send(end))).start();
     task::spawn(refusals::attend(parts.clone()));
     task::spawn(report_on_quit(quit, parts.status.clone()));
     task::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
-    let running = Running::of(&parts);
+
+    // Wait until the node serves, unless it has to end before that.
+    let running = Running::from_parts(&parts);
     tokio::select! {
         () = parts.serving() => {
             if let Some(url) = &running.registry_url {
                 tracing::info!(url, "schema registry");
             }
-            let addresses = running.addresses.iter().map(|(name, at)| format!("{name}://{at}"));
+            let addresses = running.addresses.iter().map(|(name, address)| format!("{name}://{address}"));
             tracing::info!(addresses = %in_brackets(addresses), "serving");
             notifier.serving(&running.addresses);
             ready(&running);
@@ -230,6 +230,8 @@ async fn live(
         }
         why = directories::lost(&parts) => return give_up(&parts, &root, end, why).await,
     }
+
+    // Serve until a signal comes, or the node cannot go on.
     let stop = async {
         signals.next().await;
         notifier.stopping();
@@ -252,8 +254,10 @@ fn warn_of_factors(config: &Config) {
         .len()
         .max(config.controller_quorum_bootstrap_servers().len());
     let is_alone = config.is_controller() && config.is_broker() && controllers <= 1;
-    for (key, factor) in
-        config.coordinator_factors().into_iter().filter(|(_, factor)| is_alone && *factor > 1)
+    if !is_alone {
+        return;
+    }
+    for (key, factor) in config.coordinator_factors().into_iter().filter(|(_, factor)| *factor > 1)
     {
         tracing::warn!(
             "{key} is {factor}: clients find no coordinator until the cluster has that many brokers"
@@ -269,6 +273,8 @@ async fn shut_down(
 ) -> Result<(), Error> {
     tracing::info!("shutting down");
     *parts.context.stage.lock() = Stage::Leaving;
+
+    // The controlled shutdown: the controller moves the broker's leaderships, and then releases it.
     let is_controlled = parts.config.is_broker() && parts.config.controlled_shutdown_enable();
     let mut is_released = false;
     if is_controlled && parts.features.broker.lifecycle.try_send(BeginShutdown).is_ok() {
@@ -283,6 +289,8 @@ async fn shut_down(
             tracing::warn!("leaderships could not be handed over in time");
         }
     }
+
+    // Meanwhile, or right after, an active controller hands over its work.
     let redirecting = async {
         if is_released {
             redirect_clients(parts).await;
@@ -296,6 +304,7 @@ async fn shut_down(
         }
     };
     tokio::join!(redirecting, succeeding);
+
     history::close(parts, None).await;
     root.do_send(Stop);
     finish(parts, end.await.ok())
@@ -303,14 +312,14 @@ async fn shut_down(
 
 /// Has another voter lead the metadata quorum while this node still answers, so that changes of metadata hardly pause.
 async fn hand_over_control(parts: &NodeParts) {
-    let me = parts.config.node_id();
+    let node_id = parts.config.node_id();
     let leader = || parts.quorum.leader_and_epoch().leader_id;
-    if leader() != Some(me) || parts.quorum.voters().len() < 2 {
+    if leader() != Some(node_id) || parts.quorum.voters().len() < 2 {
         return;
     }
     retire(&parts.features.controller.actor).await;
     parts.quorum.resign();
-    while leader().is_none_or(|leader| leader == me) {
+    while leader().is_none_or(|leader| leader == node_id) {
         tokio::time::sleep(SUCCESSION_CHECK).await;
     }
 }
@@ -330,6 +339,8 @@ async fn give_up(
     Err(Error::Config(why))
 }
 
+/// Turns the end of the supervision tree into the node's result. After an orderly stop, marks the
+/// logs as clean.
 fn finish(parts: &NodeParts, end: Option<End>) -> Result<(), Error> {
     vltava_runtime::blocking::set_serving(false);
     match end {

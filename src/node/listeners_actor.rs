@@ -15,7 +15,7 @@ use actix::{Actor, Addr, AsyncContext, Context, Handler};
 
 use crate::binding::bind_one;
 use crate::parts::NodeParts;
-use crate::wiring::listeners::child_of;
+use crate::wiring::listeners::listener_child;
 use vltava_config::Config;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::blocking::spawn_blocking;
@@ -34,10 +34,12 @@ pub(super) struct Rebind;
 
 vltava_runtime::without_reply!(Rebind);
 
+/// The actor that keeps the open listeners in line with the configuration.
 pub(super) struct Listeners {
     parts: Arc<NodeParts>,
     /// The dynamic security settings that are in force.
     protection: BTreeMap<String, String>,
+    /// Tries new credentials for connections to other nodes before they are used.
     rehearsal: Arc<Rehearsal>,
     watch: DeathWatch,
 }
@@ -56,12 +58,12 @@ impl Listeners {
         let config = self.parts.current.load_full();
         let protection = config.dynamic_protection();
         // Reloads only if a security setting has changed: reading key stores is expensive.
-        let has_reloaded_security = protection != self.protection;
+        let has_security_changed = protection != self.protection;
         self.protection = protection;
         let parts = self.parts.clone();
         let rehearsal = self.rehearsal.clone();
         ctx.wait(wrap_future(async move {
-            if has_reloaded_security {
+            if has_security_changed {
                 reload_security(&parts, &config, rehearsal).await;
             }
             apply_listeners(parts, config, supervisor).await;
@@ -72,26 +74,28 @@ impl Listeners {
 /// Opens and closes brokers' listeners until they match the current configuration.
 async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor: Addr<Supervisor>) {
     let is_wanted = |name: &str| config.broker_listeners().any(|listener| listener.name == name);
-    let gone: Vec<_> = {
-        let mut bound = parts.bound.lock();
-        let is_gone = |one: &mut crate::binding::Bound| {
-            one.kind == ListenerKind::Broker && !is_wanted(&one.listener.name)
-        };
-        bound.extract_if(.., is_gone).map(|one| one.listener.name).collect()
-    };
+    let gone: Vec<_> = parts
+        .bound
+        .lock()
+        .extract_if(.., |bound| {
+            bound.kind == ListenerKind::Broker && !is_wanted(&bound.listener.name)
+        })
+        .map(|bound| bound.listener.name)
+        .collect();
     for name in gone {
         tracing::info!(listener = name, "closing a listener");
         // Ignores the error: sending fails only if the supervisor is gone, and all listeners with it.
         let _ = supervisor.send(RemoveChild(name.into())).await;
     }
+
     for listener in config.broker_listeners() {
-        if parts.bound.lock().iter().any(|one| one.listener.name == listener.name) {
+        if parts.bound.lock().iter().any(|bound| bound.listener.name == listener.name) {
             continue;
         }
         match bind_one(listener, &config, &parts.routes.brokers.transport) {
             Ok(bound) => {
                 tracing::info!(listener = listener.name, address = %bound.address, "opening a listener");
-                supervisor.do_send(AddChild(child_of(&parts, &bound)));
+                supervisor.do_send(AddChild(listener_child(&parts, &bound)));
                 parts.bound.lock().push(bound);
             }
             Err(error) => {
@@ -106,23 +110,26 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
 /// The connections to other nodes are updated together with the listeners for nodes: otherwise this node would present
 /// a certificate or a password that it refuses itself.
 async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
-    let mut is_refused = false;
+    let mut node_listener_refused = false;
     let refusals = &parts.features.listeners.refusals;
     refusals.lock().clear();
-    let bound: Vec<_> = {
-        let bound = parts.bound.lock();
-        bound.iter().map(|one| (one.listener.name.clone(), one.security.clone())).collect()
-    };
-    for (name, current) in bound {
+    let listeners: Vec<_> = parts
+        .bound
+        .lock()
+        .iter()
+        .map(|bound| (bound.listener.name.clone(), bound.security.clone()))
+        .collect();
+
+    for (name, current) in listeners {
         let settings = config.clone();
         let listener = name.clone();
         let old = current.load_full();
-        let read = spawn_blocking(move || {
+        let loaded = spawn_blocking(move || {
             let newer = ListenerSecurity::load(&settings, &listener)?;
             old.check_change(&newer).map(|()| newer)
-        });
-        let read = read.await;
-        match read {
+        })
+        .await;
+        match loaded {
             Ok(Ok(security)) => {
                 if let Some(logins) = &security.logins {
                     // Fetches the OAuth keys first, or no token would be accepted. The old settings serve meanwhile.
@@ -131,7 +138,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
                 current.store(Arc::new(security));
             }
             Ok(Err(why)) => {
-                is_refused |= config.is_for_nodes(&name);
+                node_listener_refused |= config.is_for_nodes(&name);
                 tracing::error!(
                     listener = name,
                     why,
@@ -142,9 +149,11 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
             Err(_) => {}
         }
     }
-    if is_refused {
+
+    if node_listener_refused {
         return;
     }
+
     let routes = parts.routes.clone();
     let current = config.clone();
     let renew = move || rehearsal.renew(&current).and_then(|()| routes.renew(&current));
@@ -158,54 +167,67 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
     }
 }
 
-/// Reads certificates again whose files have changed. Connections go on; new ones get the new certificate.
+/// Reads the certificates again whose files have changed. Open connections go on, and new ones get
+/// the new certificate.
 async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
     let reloaded = spawn_blocking(move || {
-        let bound: Vec<_> = {
-            let bound = parts.bound.lock();
-            bound.iter().map(|one| (one.listener.name.clone(), one.security.load_full())).collect()
-        };
-        let report = |to: &str, reloaded: Result<bool, String>| match reloaded {
-            Ok(true) => tracing::info!(to, "new certificates are in force"),
-            Ok(false) => {}
-            Err(why) => tracing::error!(
-                to,
-                why,
-                "changed certificates cannot be used: the old ones stay in force"
-            ),
-        };
-        let mut is_refused = false;
-        for (name, security) in bound {
+        let listeners: Vec<_> = parts
+            .bound
+            .lock()
+            .iter()
+            .map(|bound| (bound.listener.name.clone(), bound.security.load_full()))
+            .collect();
+        let mut node_listener_refused = false;
+        for (name, security) in listeners {
             if let Some(tls) = &security.tls {
                 let reloaded = tls.reload();
-                is_refused |= reloaded.is_err() && parts.config.is_for_nodes(&name);
-                report(&name, reloaded);
+                node_listener_refused |= reloaded.is_err() && parts.config.is_for_nodes(&name);
+                log_reload(&name, reloaded);
             }
         }
-        // It must see each change of the files, as the listeners do.
+
+        // The rehearsal must see each change of the files, as the listeners do.
         let rehearsed = rehearsal.reload();
         // Connections to other nodes are updated together with the listeners, as in `reload_security`.
-        if !is_refused {
-            report("brokers", parts.routes.brokers.security.reload());
-            let controllers = || parts.routes.controllers.security.reload();
-            report("controllers", rehearsed.and_then(|()| controllers()));
+        if !node_listener_refused {
+            log_reload("brokers", parts.routes.brokers.security.reload());
+            log_reload(
+                "controllers",
+                rehearsed.and_then(|()| parts.routes.controllers.security.reload()),
+            );
         }
     });
     // The reload task fails only if it panics, and then the old certificates stay in use.
     let _ = reloaded.await;
 }
 
+/// Logs the result of reloading the certificates for `to`: a listener, or the connections to other
+/// nodes.
+fn log_reload(to: &str, reloaded: Result<bool, String>) {
+    match reloaded {
+        Ok(true) => tracing::info!(to, "new certificates are in force"),
+        Ok(false) => {}
+        Err(why) => tracing::error!(
+            to,
+            why,
+            "changed certificates cannot be used: the old ones stay in force"
+        ),
+    }
+}
+
 /// Fetches the keys that logins by tokens need, if it is time to.
 async fn refresh_logins(parts: Arc<NodeParts>) {
-    let bound: Vec<_> = parts.bound.lock().iter().map(|one| one.security.load_full()).collect();
-    for logins in bound.iter().filter_map(|security| security.logins.as_ref()) {
+    let securities: Vec<_> =
+        parts.bound.lock().iter().map(|bound| bound.security.load_full()).collect();
+    for logins in securities.iter().filter_map(|security| security.logins.as_ref()) {
         logins.server.refresh().await;
     }
 }
 
 /// Renews the answers of the directory server, which all listeners share.
 async fn refresh_directory(parts: Arc<NodeParts>) {
-    let directory = parts.bound.lock().iter().find_map(|one| one.security.load().directory.clone());
+    let directory =
+        parts.bound.lock().iter().find_map(|bound| bound.security.load().directory.clone());
     if let Some(directory) = directory {
         directory.refresh().await;
     }
@@ -214,7 +236,8 @@ async fn refresh_directory(parts: Arc<NodeParts>) {
 impl Actor for Listeners {
     type Context = Context<Self>;
 
-    /// The metadata may have changed the listeners before this actor started.
+    /// Applies the current configuration, which the metadata may have changed before this actor
+    /// started, and starts the periodic reloads.
     fn started(&mut self, ctx: &mut Self::Context) {
         self.rebind(ctx);
         ctx.spawn(wrap_future(refresh_logins(self.parts.clone())));

@@ -18,11 +18,12 @@ use vltava_protocol::types::{METADATA_TOPIC, TopicPartition, Uuid};
 fn limits() -> Limits {
     let allowed = vltava_runtime::system::raise_open_files_limit();
     let usual = Limits::default();
-    let files_max =
-        usize::try_from(allowed / 4).map_or(usual.files_max, |a| a.min(usual.files_max));
+    let files_max = usize::try_from(allowed / 4)
+        .map_or(usual.files_max, |quarter| quarter.min(usual.files_max));
     Limits { files_max, ..usual }
 }
 
+/// The directories of `log.dirs`, and after them that of the metadata log if it has its own.
 fn log_dirs(config: &Config) -> Vec<PathBuf> {
     let mut dirs = config.log_dirs();
     let metadata = config.metadata_log_dir();
@@ -43,11 +44,14 @@ pub(super) fn directories(
     if let Some(advice) = log_dirs.iter().find_map(|dir| misread::advice(&*files, dir)) {
         return Err(Error::Config(advice));
     }
+
     let mut logs = LogManager::open(files, &log_dirs, limits())?;
-    identity(config, &logs)?;
+    // Checked before `name_dirs` writes anything, and read again afterwards, when all directories
+    // have ids.
+    check_identity(config, &logs)?;
     logs.name_dirs()?;
     let logs = logs.with_journals(config.log_journal_bytes().unsigned_abs().into());
-    let (cluster_id, directory_ids) = identity(config, &logs)?;
+    let (cluster_id, directory_ids) = check_identity(config, &logs)?;
     Ok((logs, cluster_id, directory_ids))
 }
 
@@ -55,14 +59,15 @@ pub(super) fn directories(
 pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     let path = Path::new(config.encryption_keys_location());
     if path.as_os_str().is_empty() {
-        return match master_key(config.log_encryption_key()).filter(|_| config.is_broker()) {
-            Some(_) => Err(Error::Config(NO_MASTER_KEYS.to_owned())),
-            None => Ok(MasterKeys::default()),
-        };
+        if config.is_broker() && master_key(config.log_encryption_key()).is_some() {
+            return Err(Error::Config(NO_MASTER_KEYS.to_owned()));
+        }
+        return Ok(MasterKeys::default());
     }
     if log_dirs(config).iter().any(|dir| path.starts_with(dir)) {
         tracing::warn!(path = %path.display(), "the master keys are inside a log directory, so any copy of it contains them: move them elsewhere");
     }
+
     let keys = KeyFile::open(path)
         .map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
     let keys = MasterKeys::of(Arc::new(keys));
@@ -73,8 +78,9 @@ pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     Ok(keys)
 }
 
-/// The cluster's id and the ids of the directories, as `storage format` has written them.
-fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), Error> {
+/// Returns the cluster's id and the ids of the directories, as `storage format` has written them.
+/// Fails unless all working directories are formatted, for this node and for one cluster.
+fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), Error> {
     let mut cluster_id: Option<String> = None;
     let mut directory_ids = Vec::new();
     for dir in logs.dirs().iter().filter(|dir| !dir.is_offline()) {
@@ -89,18 +95,20 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
                 metadata_dir.display()
             )));
         }
+
         let Some(properties) = dir.properties() else {
             return Err(Error::Config(format!(
                 "No `meta.properties` found in {path} (is its disk mounted? If it is new, run `vltava storage format`)"
             )));
         };
-        let found = properties.node_id.unwrap_or(vltava_protocol::types::NONE);
-        let wanted = config.node_id();
-        if found != wanted {
+        let owner = properties.node_id.unwrap_or(vltava_protocol::types::NONE);
+        let node_id = config.node_id();
+        if owner != node_id {
             return Err(Error::Config(format!(
-                "{path} belongs to node {found}, and this is node {wanted}"
+                "{path} belongs to node {owner}, and this is node {node_id}"
             )));
         }
+
         let id = properties.cluster_id.clone().unwrap_or_default();
         match &cluster_id {
             Some(other) if *other != id => {
@@ -110,6 +118,7 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
             }
             _ => cluster_id = Some(id),
         }
+
         let directory_id = properties.directory_id.unwrap_or(Uuid::ZERO);
         if directory_id != Uuid::ZERO && directory_ids.contains(&directory_id) {
             return Err(Error::Config(format!(
@@ -119,6 +128,7 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
         }
         directory_ids.push(directory_id);
     }
+
     let cluster_id =
         cluster_id.ok_or_else(|| Error::Config("there is no usable log directory".to_owned()))?;
     Ok((cluster_id, directory_ids))

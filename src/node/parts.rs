@@ -14,8 +14,9 @@ use tokio::sync::watch;
 use crate::binding::{Bound, bind};
 use crate::connections::Routes;
 use crate::settings::Loaded;
+use crate::wiring::context::Stored;
 use crate::wiring::tiering::Opened;
-use crate::wiring::{self, Features};
+use crate::wiring::{self, Features, Storage};
 use crate::{history, io_threads, opening};
 use vltava_broker::lifecycle::State;
 use vltava_config::Config;
@@ -37,11 +38,11 @@ use vltava_runtime::supervision::{Handle, StatusTree};
 
 /// The environment of a node besides its configuration: the real one for a server, substitutes in tests.
 pub struct Environment {
-    /// The file system.
+    /// The file system that holds the log directories.
     pub files: Arc<dyn Files>,
-    /// The node's clock.
+    /// The source of wall-clock and monotonic time.
     pub clock: Clock,
-    /// The network.
+    /// The network: TCP, or memory in a simulation.
     pub transport: Transport,
     /// The threads that serve connections and partitions; with none the node starts its own.
     pub threads: Option<Arc<[ArbiterHandle]>>,
@@ -51,9 +52,13 @@ pub struct Environment {
 
 impl Default for Environment {
     fn default() -> Self {
-        let files = Arc::new(Disk);
-        let transport = Transport::Tcp;
-        Self { files, clock: Clock::System, transport, threads: None, store: None }
+        Self {
+            files: Arc::new(Disk),
+            clock: Clock::System,
+            transport: Transport::Tcp,
+            threads: None,
+            store: None,
+        }
     }
 }
 
@@ -80,6 +85,7 @@ pub(super) struct NodeParts {
     pub(super) admission: Arc<watch::Sender<Admission>>,
     /// The reason why the node cannot go on, once there is one.
     pub(super) lost: watch::Sender<Option<String>>,
+    /// How far the node's file of the cluster's history is with closing.
     pub(super) history_stage: watch::Sender<history::Stage>,
     /// Connections, fetchers and shards are spread over these threads; each stays on its own.
     pub(super) threads: Arc<[ArbiterHandle]>,
@@ -90,16 +96,20 @@ pub(super) struct NodeParts {
     /// The context of the handlers of requests.
     pub(super) context: Arc<Context>,
     pub(super) features: Features,
+    /// The states of all actors, for `/status` and `SIGQUIT`.
     pub(super) status: StatusTree,
+    /// Keeps the threads that the node has started.
     _arbiters: Mutex<Vec<Arbiter>>,
 }
 
 impl NodeParts {
-    /// Locks the directories and binds the ports that the configuration names.
+    /// Locks the directories, loads all that the settings name, binds the ports, and starts the
+    /// threads. No actor runs yet.
     pub(super) fn prepare(config: Config, environment: Environment) -> Result<Self, Error> {
         let Environment { files, clock, transport, threads, store } = environment;
         let config = Arc::new(config);
         let (logs, cluster_id, directory_ids) = opening::directories(&config, files.clone())?;
+
         let cache_dir = wiring::tiering::cache_dir(&config);
         let dependencies =
             Dependencies { files: files.clone(), cache_dir, clock: clock.clone(), store };
@@ -113,33 +123,33 @@ impl NodeParts {
             balancers,
             policy,
             http,
-        } = Loaded::of(&config, dependencies);
+        } = Loaded::load(&config, dependencies);
+
+        // The first mistake in this order ends the start.
         let logs = Arc::new(logs.with_master_keys(keys?));
         let tables = tables?;
         let remote = archive?
             .zip(remote_metadata?)
-            .map(|(store, settings)| Opened::new(&config, &files, store, settings))
+            .map(|((store, warnings), settings)| {
+                Opened::new(&config, &files, store, &warnings, settings)
+            })
             .transpose()?;
-        let routes = Routes::of(outbound?, &transport);
+        let routes = Routes::with_security(outbound?, &transport);
         let bound = Arc::new(Mutex::new(bind(&config, listeners, &balancers?, &transport)?));
+
         let controller = Handle::default();
-        let stored = (cluster_id.as_str(), &logs, remote.as_ref());
+        let stored = Stored { cluster_id: &cluster_id, logs: &logs, remote: remote.as_ref() };
         let context =
-            wiring::context::build(&config, stored, &controller, (&clock, &routes), policy?);
+            wiring::context::build(&config, stored, &controller, &clock, &routes, policy?);
         let mut all_threads = io_threads::Threads::new(threads);
-        let dirs = (&*logs, directory_ids);
-        let features = Features::prepare(
-            (&context, controller),
-            dirs,
-            remote,
-            tables,
-            http,
-            &routes,
-            &mut all_threads,
-        )?;
+        let storage = Storage { logs: &logs, directory_ids, remote, tables };
+        let features =
+            Features::prepare(&context, controller, storage, http, &routes, &mut all_threads)?;
+
         let threads = all_threads.serving(&config);
         all_threads.long(&config, &context.long);
         let group_threads = all_threads.groups(&config);
+
         logs.begin();
         Ok(Self {
             status: StatusTree::new("node", clock.clone()),
@@ -162,7 +172,7 @@ impl NodeParts {
             bound,
             context,
             features,
-            _arbiters: Mutex::new(all_threads.own),
+            _arbiters: Mutex::new(all_threads.started),
         })
     }
 
@@ -191,7 +201,12 @@ impl NodeParts {
     /// by an earlier epoch, and must learn that its replicas are still complete.
     pub(super) fn mark_clean(&self) {
         let (_, epoch) = *self.standing.borrow();
-        let earlier = (epoch < 0).then(|| wiring::broker::previous_epoch(self)).flatten();
-        self.logs.clean_shutdown(earlier.unwrap_or(epoch));
+        let has_registered = epoch >= 0;
+        let epoch = if has_registered {
+            epoch
+        } else {
+            wiring::broker::previous_epoch(self).unwrap_or(epoch)
+        };
+        self.logs.clean_shutdown(epoch);
     }
 }

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::parts::NodeParts;
 use vltava_metadata::Image;
-use vltava_metadata::topics::PartitionRegistration;
 use vltava_network::transport::Admission;
 use vltava_protocol::types::{NONE, NodeId};
 
@@ -23,34 +22,38 @@ const CHECK: Duration = Duration::from_millis(20);
 
 /// Lets the listeners answer a little longer, if others lead all partitions of this broker.
 pub(super) async fn redirect_clients(parts: &NodeParts) {
-    let me = parts.config.node_id();
+    let node_id = parts.config.node_id();
     let end = Instant::now() + REDIRECTION;
     let has_served = *parts.admission.borrow() == Admission::Serve;
-    if !has_served || !has_others(&parts.image.load(), me) {
+    if !has_served || !has_others(&parts.image.load(), node_id) {
         return;
     }
+
     // The controller has moved the leaderships away. Until the metadata here shows that, this broker may still answer
     // as a leader.
     let mut shown = parts.context.shown.subscribe();
-    let fenced = shown.wait_for(|_| !parts.image.load().cluster.is_alive(me));
+    let fenced = shown.wait_for(|_| !parts.image.load().cluster.is_alive(node_id));
     if tokio::time::timeout_at(end, fenced).await.is_err() {
         return;
     }
-    while Instant::now() < end && is_replaced(&parts.image.load(), me) {
+    while Instant::now() < end && is_replaced(&parts.image.load(), node_id) {
         tokio::time::sleep(CHECK).await;
     }
 }
 
-/// Whether brokers serve besides `me`.
-fn has_others(image: &Image, me: NodeId) -> bool {
-    image.cluster.brokers.values().any(|broker| broker.id != me && broker.is_active())
+/// Whether brokers serve besides `node_id`.
+fn has_others(image: &Image, node_id: NodeId) -> bool {
+    image.cluster.brokers.values().any(|broker| broker.id != node_id && broker.is_active())
 }
 
-/// Whether others lead all partitions that the broker `me` has a replica of.
-fn is_replaced(image: &Image, me: NodeId) -> bool {
-    let is_missed = |state: &PartitionRegistration| state.leader == NONE && state.is_replica(me);
-    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-    has_others(image, me) && !partitions.any(|(_, state)| is_missed(state))
+/// Whether others lead all partitions that the broker `node_id` has a replica of.
+fn is_replaced(image: &Image, node_id: NodeId) -> bool {
+    has_others(image, node_id)
+        && !image
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter())
+            .any(|(_, partition)| partition.leader == NONE && partition.is_replica(node_id))
 }
 
 #[cfg(test)]

@@ -14,11 +14,13 @@ use vltava_network::dependency;
 use vltava_protocol::types::host_port;
 use vltava_runtime::task;
 
-/// The interval between two looks for a secret id that will expire.
+/// The interval between two checks whether Vault's secret id will soon expire.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 /// The time after which a question is dropped.
 const QUESTION_MAX: Duration = Duration::from_secs(5);
 
+/// Passes this process's questions to the active controller for as long as the node runs, and
+/// starts the background tasks that go with them.
 pub(crate) async fn attend(parts: Arc<NodeParts>) {
     let Some(mut questions) = dependency::questions_for_controller() else { return };
     let connections = pool(&parts.config, &parts.routes.controllers);
@@ -29,6 +31,7 @@ pub(crate) async fn attend(parts: Arc<NodeParts>) {
             sleep(WATCH_EVERY).await;
         }
     });
+
     while let Some((question, reply)) = questions.recv().await {
         let parts = parts.clone();
         let connections = connections.clone();
@@ -40,6 +43,7 @@ pub(crate) async fn attend(parts: Arc<NodeParts>) {
     }
 }
 
+/// Asks the active controller, which may be this node. Returns `None` if there is no answer.
 async fn ask(parts: &NodeParts, connections: &Pool, question: &str) -> Option<String> {
     if parts.quorum.leader_and_epoch().leader_id? == parts.config.node_id() {
         return Some(dependency::answer_node(question));

@@ -33,11 +33,12 @@ pub struct Rehearsal {
     pub directory: Option<(bool, String)>,
 }
 
-/// Dry-runs a node's start. `resolve` gives a host's address.
+/// Dry-runs a node's start, and collects all errors and warnings. `resolve` gives a host's address.
 pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Rehearsal {
-    let address = |endpoint: Option<(&str, u16)>| {
+    let resolve_endpoint = |endpoint: Option<(&str, u16)>| {
         endpoint.and_then(|(host, port)| Some(SocketAddr::new(resolve(host)?, port)))
     };
+
     // No cache directory is given, or the store would remove the cache files of a running node.
     let dependencies =
         Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
@@ -51,22 +52,34 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         balancers,
         policy,
         http,
-    } = Loaded::of(config, dependencies);
+    } = Loaded::load(config, dependencies);
+
+    // An HTTP listener that others can reach may need logins, which depends on the address that it
+    // would get.
     let Http { agent, console, registry } = http;
-    let console = console.and_then(|loaded| match loaded.zip(address(config.console_listener())) {
-        Some(((gate, _), at)) => console::check_exposure(config, at, gate.needs_login()),
-        None => Ok(()),
-    });
-    let registry =
-        registry.and_then(|loaded| match loaded.zip(address(config.schema_registry_listener())) {
-            Some(((users_of, _), at)) => registry::check_exposure(config, at, users_of.is_some()),
+    let console =
+        console.and_then(|loaded| match loaded.zip(resolve_endpoint(config.console_listener())) {
+            Some(((gate, _), address)) => {
+                console::check_exposure(config, address, gate.needs_login())
+            }
             None => Ok(()),
         });
+    let registry = registry.and_then(|loaded| {
+        match loaded.zip(resolve_endpoint(config.schema_registry_listener())) {
+            Some(((users_of, _), address)) => {
+                registry::check_exposure(config, address, users_of.is_some())
+            }
+            None => Ok(()),
+        }
+    });
+
     let wrapped = keys.iter().flat_map(MasterKeys::wrapped);
     let missing_keys = wrapped.filter_map(|key| key.problem_line()).collect();
-    let of_store = archive.iter().flatten().flat_map(|(_, warnings)| warnings);
-    let of_metadata = remote_metadata.iter().flatten().flat_map(|settings| &settings.warnings);
-    let warnings = of_store.chain(of_metadata).cloned().collect();
+    let store_warnings = archive.iter().flatten().flat_map(|(_, warnings)| warnings);
+    let metadata_warnings =
+        remote_metadata.iter().flatten().flat_map(|settings| &settings.warnings);
+    let warnings = store_warnings.chain(metadata_warnings).cloned().collect();
+
     let errors = [
         console.err(),
         registry.err(),
@@ -79,10 +92,15 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         remote_metadata.err(),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
-    // The check of the listeners reports settings that cannot be read.
+
+    // LDAP settings that cannot be read are reported by the check of the listeners.
     let has_directory = config.originals().contains_key("ldap.java.naming.provider.url");
-    let directory = has_directory.then(|| directory_of(config).ok()).flatten();
-    let directory = directory.and_then(|directory| wait_for(directory.try_search()).err());
+    let directory = if has_directory && let Ok(directory) = directory_of(config) {
+        wait_for(directory.try_search()).err()
+    } else {
+        None
+    };
+
     Rehearsal {
         listeners,
         outbound: outbound.err(),
@@ -94,11 +112,12 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     }
 }
 
+/// The settings whose value is not a valid name for a topic.
 fn invalid_topics(config: &Config) -> Vec<&'static str> {
-    let all = [
+    let settings = [
         ("audit.log.topic", config.audit_log_topic()),
         ("schema.registry.topic", config.schema_registry_topic()),
     ];
     let is_invalid = |name: &str| !name.is_empty() && names::validate(name).is_err();
-    all.into_iter().filter(|(_, name)| is_invalid(name)).map(|(key, _)| key).collect()
+    settings.into_iter().filter(|(_, name)| is_invalid(name)).map(|(key, _)| key).collect()
 }

@@ -1,4 +1,5 @@
-//! All that a start makes of the settings and of the files that they name, where that can fail.
+//! Everything that a start loads from the settings and from the files that they name, and that can
+//! fail.
 //!
 //! The start and `vltava config check` both take [`Loaded`] apart without `..`, so neither compiles while it leaves a
 //! value out. The wiring gets these values, and parses no setting itself.
@@ -32,7 +33,8 @@ pub(crate) struct Http {
     pub(crate) registry: Result<Protected<Option<String>>, Error>,
 }
 
-/// Each value has a result of its own, so that the check can name all mistakes at once.
+/// The loaded values. Each has a result of its own, so that the check can name all mistakes at
+/// once.
 pub(crate) struct Loaded {
     pub(crate) keys: Result<MasterKeys, Error>,
     pub(crate) tables: Result<Option<Destination>, Error>,
@@ -48,8 +50,9 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// Opens no port, and changes no file outside the cache that `dependencies` may name.
-    pub(crate) fn of(config: &Config, dependencies: archive::Dependencies) -> Self {
+    /// Loads all values. Opens no port, and changes no file outside the cache that `dependencies`
+    /// may name.
+    pub(crate) fn load(config: &Config, dependencies: archive::Dependencies) -> Self {
         let clock = dependencies.clock.clone();
         let remote_metadata = tiering::is_on(config).then(|| MetadataSettings::of(config));
         let listeners = config.listeners().iter();
@@ -59,7 +62,9 @@ impl Loaded {
             archive: tiering::open_store(config, dependencies).map_err(Error::Config),
             remote_metadata: remote_metadata.transpose().map_err(Error::Config),
             outbound: Outbound::load(config).map_err(Error::Config),
-            listeners: listeners.map(|one| ListenerSecurity::load(config, &one.name)).collect(),
+            listeners: listeners
+                .map(|listener| ListenerSecurity::load(config, &listener.name))
+                .collect(),
             balancers: proxy::balancers(config).map_err(Error::Config),
             policy: Policy::of(config, &clock).map_err(Error::Config),
             http: Http {

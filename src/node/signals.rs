@@ -47,6 +47,7 @@ impl StopSignals {
                 self.taken = Some(([terminate, interrupt, hangup], heeds_hangup));
             }
         }
+
         let Some(([terminate, interrupt, hangup], heeds_hangup)) = &mut self.taken else {
             return std::future::pending().await;
         };

@@ -1,6 +1,9 @@
-//! Compares a broker's clock with other nodes', for `replicas::deletions`, and its safety settings with the
-//! controllers'. Tells the operator of differences, and of paused deletions: in the log, in `cluster status` and in
-//! metrics. A node that is only a controller asks nobody, and logs the settings of its file that the cluster replaces.
+//! Compares a broker's clock with the clocks of other nodes, for `replicas::deletions`, and its
+//! safety settings with those of the controllers.
+//!
+//! Tells the operator of differences, and of paused deletions: in the log, in `cluster status` and
+//! in metrics. A node that is only a controller asks nobody, and logs the settings of its file that
+//! the cluster replaces.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +24,7 @@ use vltava_protocol::types::{Millis, NodeId, host_port};
 use vltava_runtime::supervision::{Child, Handle, Task};
 use vltava_runtime::together::together;
 
-/// The interval between two looks at the cluster's nodes and settings.
+/// The interval between two checks of the cluster's nodes and settings.
 const TICK: Duration = Duration::from_millis(500);
 /// The interval between two questions to a node.
 const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -39,7 +42,7 @@ struct Peer {
 }
 
 /// A node's last answer.
-struct Heard {
+struct PeerAnswer {
     /// How far its clock is ahead of this node's monotonic time. The way back of the answer makes it seem earlier.
     ahead_ms: Millis,
     /// The safety settings of its file, if it is a voter.
@@ -47,87 +50,102 @@ struct Heard {
 }
 
 /// The answers by node; none for a node of Kafka or of an earlier release.
-type Answers = BTreeMap<NodeId, Option<Heard>>;
+type Answers = BTreeMap<NodeId, Option<PeerAnswer>>;
 
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(name, 16, &Handle::default(), parts.clone(), |parts, watch| Task::new(run(parts), watch))
 }
 
+/// Asks the peers at intervals and whenever they change, passes their clocks on, and reports once
+/// the node serves.
 async fn run(parts: Arc<NodeParts>) {
     let routes = [&parts.routes.brokers, &parts.routes.controllers];
     let pools = routes.map(|route| pool(&parts.config, route));
     let deletions = parts.table.deletions();
-    let mut asked = BTreeMap::new();
+    let mut asked_peers = BTreeMap::new();
     let mut answers = Answers::new();
     let mut ask_at = Instant::now();
     let mut serves = false;
+
     loop {
         let peers = peers(&parts);
-        if peers != asked || answers.is_empty() || Instant::now() >= ask_at {
-            let new = ask(&parts, &pools, &peers).await;
-            // A node that is cut off goes on with the last answers. Others must not be outvoted by nodes that are gone.
-            let has_time = new.values().any(Option::is_some);
+        if peers != asked_peers || answers.is_empty() || Instant::now() >= ask_at {
+            let fresh = ask(&parts, &pools, &peers).await;
+            // A node that is cut off keeps the last answers. Once any peer tells its time, they are
+            // dropped, so that nodes that are gone cannot outvote it.
+            let has_time = fresh.values().any(Option::is_some);
             answers.retain(|id, _| !has_time && peers.contains_key(id));
-            answers.extend(new);
-            let clocks = answers.values().flatten().map(|heard| heard.ahead_ms).collect();
-            deletions.compare_with((peers.is_empty() || !answers.is_empty()).then_some(clocks));
-            asked = peers;
+            answers.extend(fresh);
+
+            let clocks = answers.values().flatten().map(|answer| answer.ahead_ms).collect();
+            let is_confirmed = peers.is_empty() || !answers.is_empty();
+            deletions.compare_with(is_confirmed.then_some(clocks));
+            asked_peers = peers;
             ask_at = Instant::now() + ASK_EVERY;
         }
+
         if serves {
             deletions.begin();
             report(&parts, &answers);
         }
+
         tokio::select! {
             biased;
-            () = parts.serving(), if !serves => (serves, ask_at) = (true, Instant::now()),
+            () = parts.serving(), if !serves => {
+                serves = true;
+                ask_at = Instant::now();
+            }
             () = sleep(TICK) => {}
         }
     }
 }
 
-/// The voters, and the brokers that follow this one by their ids, live ones first.
+/// The nodes to ask: all voters, and a few brokers. These are the next ones after this node by id,
+/// live ones first.
 fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
     let config = &parts.config;
     let image = parts.image.load();
-    let me = parts.config.node_id();
+    let node_id = parts.config.node_id();
     if !config.is_broker() {
         return BTreeMap::new();
     }
+
     let voters = parts.quorum.voters();
     let listener = config.controller_listener_name();
-    let voting = voters.iter().filter(|voter| voter.key.id != me).filter_map(|voter| {
+    let voting = voters.iter().filter(|voter| voter.key.id != node_id).filter_map(|voter| {
         let id = voter.key.id;
-        let at = voter.at(&listener)?;
-        let address = host_port(&at.host, at.port);
+        let endpoint = voter.at(&listener)?;
+        let address = host_port(&endpoint.host, endpoint.port);
         let is_alive = image.cluster.is_alive(id);
         Some((id, Peer { address, is_voter: true, is_alive }))
     });
     let mut peers = voting.collect_map();
+
     let mut brokers: Vec<_> = image
         .cluster
         .brokers
         .keys()
         .copied()
-        .filter(|id| *id != me && !peers.contains_key(id))
+        .filter(|id| *id != node_id && !peers.contains_key(id))
         .collect();
-    brokers.sort_by_key(|id| (!image.cluster.is_alive(*id), *id < me, *id));
+    brokers.sort_by_key(|id| (!image.cluster.is_alive(*id), *id < node_id, *id));
     let listener = config.inter_broker_listener_name();
     peers.extend(brokers.into_iter().take(BROKERS_MAX).filter_map(|id| {
-        let at = image.cluster.endpoint(id, &listener)?;
-        let address = host_port(&at.host, at.port);
+        let endpoint = image.cluster.endpoint(id, &listener)?;
+        let address = host_port(&endpoint.host, endpoint.port);
         let is_alive = image.cluster.is_alive(id);
         Some((id, Peer { address, is_voter: false, is_alive }))
     }));
     peers
 }
 
-/// Asks all at once, through the pools for brokers and for voters. Nodes that do not answer are left out.
+/// Asks all peers at once. `pools` are for brokers and for voters. Nodes that do not answer are
+/// left out.
 async fn ask(parts: &NodeParts, pools: &[Arc<Pool>; 2], peers: &BTreeMap<NodeId, Peer>) -> Answers {
     let reachable = peers.iter().filter(|(_, peer)| peer.is_voter || peer.is_alive);
     let asking = reachable.map(|(id, peer)| async move {
         let connection = pools[usize::from(peer.is_voter)].connection(&peer.address).await.ok()?;
-        let heard = survey::ask(&connection).await.ok()?.map(|answer| Heard {
+        let heard = survey::ask(&connection).await.ok()?.map(|answer| PeerAnswer {
             ahead_ms: answer.now - parts.clock.monotonic(),
             settings: peer.is_voter.then_some(answer.settings),
         });
@@ -140,58 +158,70 @@ async fn ask(parts: &NodeParts, pools: &[Arc<Pool>; 2], peers: &BTreeMap<NodeId,
 fn report(parts: &NodeParts, answers: &Answers) {
     let config = parts.current.load();
     let image = parts.image.load();
-    let mut found = safety::replaced(&config);
-    for (id, heard) in answers {
-        let Some(Heard { settings: Some(theirs), .. }) = heard else { continue };
+
+    let mut differences = safety::replaced(&config);
+    for (id, answer) in answers {
+        let Some(PeerAnswer { settings: Some(theirs), .. }) = answer else { continue };
         let controller = (*id, image.cluster.broker(*id).is_some());
-        for one in safety::beside_controller(&config, controller, theirs) {
-            if found.iter().all(|known| known.remedy != one.remedy) {
-                found.push(one);
+        for difference in safety::beside_controller(&config, controller, theirs) {
+            if differences.iter().all(|listed| listed.remedy != difference.remedy) {
+                differences.push(difference);
             }
         }
     }
-    let mut lines = of_clocks(parts, answers);
-    lines.extend(of_pause(&config));
-    lines.extend(found.iter().map(ToString::to_string));
+
+    let mut lines = clock_notices(parts, answers);
+    lines.extend(pause_notice(&config));
+    lines.extend(differences.iter().map(ToString::to_string));
     let before = std::mem::replace(&mut *parts.context.notices.lock(), lines.clone());
     for line in lines.iter().filter(|line| !before.contains(line)) {
         tracing::warn!("{line}");
     }
 }
 
-fn of_pause(config: &Config) -> Option<String> {
-    config.deletions_paused().then(|| {
-        let command = safety::removal_for_node(config, PAUSED)
-            .unwrap_or_else(|| safety::command(PAUSED, "false"));
-        format!("deletions are paused, so the disks fill; to go on, run: {command}")
-    })
+fn pause_notice(config: &Config) -> Option<String> {
+    if !config.deletions_paused() {
+        return None;
+    }
+    let command = safety::removal_for_node(config, PAUSED)
+        .unwrap_or_else(|| safety::command(PAUSED, "false"));
+    Some(format!("deletions are paused, so the disks fill; to go on, run: {command}"))
 }
 
-fn of_clocks(parts: &NodeParts, answers: &Answers) -> Vec<String> {
-    let Some((own, agreed)) = parts.table.deletions().times(&parts.clock) else {
+/// A notice for each node whose clock is far from the agreed time, or one that there is no agreed
+/// time.
+fn clock_notices(parts: &NodeParts, answers: &Answers) -> Vec<String> {
+    let Some((local_time, agreed)) = parts.table.deletions().times(&parts.clock) else {
         let text = "no other node has confirmed this node's clock, so nothing expires here; start another node, or \
                     unregister those that are gone";
         return vec![text.to_owned()];
     };
+
     let monotonic = parts.clock.monotonic();
-    let others =
-        answers.iter().filter_map(|(id, it)| Some((*id, monotonic + it.as_ref()?.ahead_ms)));
-    let clocks = others.chain([(parts.config.node_id(), own)]);
-    let line = |(id, time): (NodeId, Millis)| {
-        let skew_ms = (time - agreed).abs();
-        let side = if time > agreed { "ahead of" } else { "behind" };
-        let units = [(86_400_000, "days"), (3_600_000, "h")];
-        let (unit_ms, unit) =
-            units.into_iter().find(|(ms, _)| skew_ms > ms * 5 / 2).unwrap_or((60_000, "min"));
-        let count = (skew_ms + unit_ms / 2) / unit_ms;
-        format!(
-            "the clock of node {id} is {count} {unit} {side} the others, and its deletions go by the earlier time; check the clocks"
-        )
-    };
-    clocks.filter(|(_, time)| (time - agreed).abs() > SKEW_MAX_MS).map(line).collect()
+    answers
+        .iter()
+        .filter_map(|(id, answer)| Some((*id, monotonic + answer.as_ref()?.ahead_ms)))
+        .chain([(parts.config.node_id(), local_time)])
+        .filter(|(_, time)| (time - agreed).abs() > SKEW_MAX_MS)
+        .map(|(id, time)| skew_notice(id, time, agreed))
+        .collect()
 }
 
-/// The series of a broker's deletions.
+/// Says how far the clock of node `id` is from the `agreed` time, rounded to days, hours or
+/// minutes.
+fn skew_notice(id: NodeId, time: Millis, agreed: Millis) -> String {
+    let skew_ms = (time - agreed).abs();
+    let side = if time > agreed { "ahead of" } else { "behind" };
+    let units = [(86_400_000, "days"), (3_600_000, "h")];
+    let (unit_ms, unit) =
+        units.into_iter().find(|(ms, _)| skew_ms > ms * 5 / 2).unwrap_or((60_000, "min"));
+    let count = (skew_ms + unit_ms / 2) / unit_ms;
+    format!(
+        "the clock of node {id} is {count} {unit} {side} the others, and its deletions go by the earlier time; check the clocks"
+    )
+}
+
+/// The metrics of a broker's deletions and of its clock.
 pub(crate) fn families(parts: &NodeParts) -> Vec<Family> {
     if !parts.config.is_broker() {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! THE SUPERVISION TREE: every actor of a node, its supervisor, and the consequences of its failure.
+//! The supervision tree: every actor of a node, its supervisor, and the consequences of its
+//! failure.
 //!
 //! Children start in the order written here and stop in the reverse order, partitions in parallel. A child that keeps
 //! failing ends its parent, and the root ends the process, which systemd starts again; but a partition or a shard goes
@@ -8,9 +9,9 @@
 //! writes it; the broker's actors; the metadata publisher, once all receivers of images run; the listeners last. With
 //! the reverse stop order, no actor gets a request after it has stopped.
 //!
-//! An intensity limits the restarts that a supervisor accepts. Where one child's failures say nothing about its
-//! siblings (partitions, shards), it has its own count and goes offline by itself: a corrupt partition must not take
-//! the node down.
+//! A supervisor's intensity is the number of restarts that it accepts per minute. Where one child's
+//! failures say nothing about its siblings (partitions, shards), the child has its own count and
+//! goes offline by itself: a corrupt partition must not take the node down.
 //!
 //! [`children`] is the only list: the running tree ([`build`]) and the picture of it ([`describe`]) are made from it.
 
@@ -35,6 +36,7 @@ struct Shape<'a> {
     listeners: Vec<String>,
 }
 
+/// One child of a supervisor, as a description from which the child can be built or printed.
 struct Entry {
     name: String,
     /// The restart policy, as text for the printed tree.
@@ -53,20 +55,23 @@ enum Kind {
     Added,
 }
 
+/// Describes an actor, which `make` builds when its supervisor is built.
 fn actor(name: &str, task: &'static str, make: fn(&Arc<NodeParts>, &str) -> Child) -> Entry {
     Entry { name: name.to_owned(), restarts: "always", task, kind: Kind::Actor(make) }
 }
 
+/// Describes a supervisor below the root.
 fn supervisor(
     name: &str,
     task: &'static str,
-    restarts: usize,
+    restarts_per_minute: usize,
     children: fn(&Shape<'_>) -> Vec<Entry>,
 ) -> Entry {
-    let kind = Kind::Supervisor(Intensity::per_minute(restarts), children);
+    let kind = Kind::Supervisor(Intensity::per_minute(restarts_per_minute), children);
     Entry { name: name.to_owned(), restarts: "always", task, kind }
 }
 
+/// Describes children that are added while the node runs. They appear only in the printed tree.
 fn added(name: &str, restarts: &'static str, task: &'static str) -> Entry {
     Entry { name: name.to_owned(), restarts, task, kind: Kind::Added }
 }
@@ -77,13 +82,14 @@ const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 /// The children of the root supervisor, in start order.
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
-    let mut all = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
-    all.push(actor("history", "node: keeps the events of the cluster", crate::history::actor));
+    let mut entries = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
+    entries.push(actor("history", "node: keeps the events of the cluster", crate::history::actor));
     if config.strimzi_agent_listener().is_some() {
-        all.push(actor("agent", "node: the broker's state for Strimzi", strimzi::agent));
+        entries.push(actor("agent", "node: the broker's state for Strimzi", strimzi::agent));
     }
+
     if config.is_controller() {
-        all.extend([
+        entries.extend([
             actor(
                 "controller",
                 "controller: decides on topics, brokers, leaders",
@@ -93,26 +99,41 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
             actor("healer", "healer: moves replicas where needed", healer::actor),
         ]);
     }
+
     if config.is_broker() && !config.encryption_keys_location().is_empty() {
-        all.push(actor("master-keys", "node: has Vault unwrap master keys", master_keys::actor));
+        entries.push(actor(
+            "master-keys",
+            "node: has Vault unwrap master keys",
+            master_keys::actor,
+        ));
     }
     if config.is_broker() {
-        all.push(supervisor("broker", "", 3, broker));
+        entries.push(supervisor("broker", "", 3, broker));
     }
+
     if config.is_controller() && config.controller_quorum_bootstrap_servers().len() > 1 {
-        all.push(actor("rivals", "node: looks for a second quorum of this cluster", rivals::actor));
+        entries.push(actor(
+            "rivals",
+            "node: looks for a second quorum of this cluster",
+            rivals::actor,
+        ));
     }
-    all.push(actor("survey", "node: compares clocks and safety settings", crate::survey::actor));
-    all.push(actor("conditions", "node: finds what fails, or soon will", conditions::actor));
+    entries.push(actor(
+        "survey",
+        "node: compares clocks and safety settings",
+        crate::survey::actor,
+    ));
+    entries.push(actor("conditions", "node: finds what fails, or soon will", conditions::actor));
     if strimzi::checks_free_space(config) {
-        all.push(actor(
+        entries.push(actor(
             "free-space",
             "node: stops producers while a volume fills",
             strimzi::free_space,
         ));
     }
+
     if tiering::is_on(config) {
-        all.push(supervisor("tiering", "", 10, |_| {
+        entries.push(supervisor("tiering", "", 10, |_| {
             vec![
                 actor("metadata", "tiering: reads __remote_log_metadata", tiering::metadata),
                 actor("copier", "tiering: uploads and deletes remote segments", tiering::uploader),
@@ -120,30 +141,43 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
         }));
     }
     if config.is_broker() && !config.audit_log_topic().is_empty() {
-        all.push(actor("audit", "audit: writes access decisions to a topic", audit::writer));
+        entries.push(actor("audit", "audit: writes access decisions to a topic", audit::writer));
     }
     if config.is_broker() {
-        all.push(actor("schemas", "registry: reads and writes the schemas", registry::actor));
+        entries.push(actor("schemas", "registry: reads and writes the schemas", registry::actor));
     }
     if tables::is_on(config) {
-        all.push(actor("tables", "tables: writes topics as Iceberg tables", tables::actor));
+        entries.push(actor("tables", "tables: writes topics as Iceberg tables", tables::actor));
     }
-    if config.is_broker() && config.schema_registry_listener().is_some() {
-        all.push(actor("gateway", "gateway: the schema registry over HTTP", registry::listener));
-    }
-    if config.metrics_listener().is_some() {
-        all.push(actor("metrics", "net: metrics, status and health", metrics::endpoint));
-    }
-    if config.console_listener().is_some() {
-        all.push(actor("console", "console: the cluster in a browser", console::listener));
-    }
-    all.extend([
+
+    entries.extend(http_listeners(config));
+    entries.extend([
         actor("publisher", "broker: committed metadata to images", publisher::actor),
         supervisor("listeners", "started last, stopped first", 30, listeners),
     ]);
-    all
+    entries
 }
 
+/// The children of the root supervisor that serve HTTP, in start order.
+fn http_listeners(config: &Config) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    if config.is_broker() && config.schema_registry_listener().is_some() {
+        entries.push(actor(
+            "gateway",
+            "gateway: the schema registry over HTTP",
+            registry::listener,
+        ));
+    }
+    if config.metrics_listener().is_some() {
+        entries.push(actor("metrics", "net: metrics, status and health", metrics::endpoint));
+    }
+    if config.console_listener().is_some() {
+        entries.push(actor("console", "console: the cluster in a browser", console::listener));
+    }
+    entries
+}
+
+/// The children of the `broker` supervisor, in start order.
 fn broker(_: &Shape<'_>) -> Vec<Entry> {
     vec![
         supervisor("partitions", "", 10, |_| {
@@ -204,13 +238,16 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
 
 const SHARD_RESTARTS: &str = "10 a minute, then after a minute";
 
+/// The children of the `listeners` supervisor: an actor for each listener, and their manager.
 fn listeners(shape: &Shape<'_>) -> Vec<Entry> {
-    let listener =
-        |name: &String| actor(name, "net: accepts, owns its connections", listeners::listener);
-    let mut all: Vec<_> = shape.listeners.iter().map(listener).collect();
+    let mut entries: Vec<_> = shape
+        .listeners
+        .iter()
+        .map(|name| actor(name, "net: accepts, owns its connections", listeners::listener))
+        .collect();
     let task = "node: changes of listeners and certificates";
-    all.push(actor("manager", task, listeners::manager));
-    all
+    entries.push(actor("manager", task, listeners::manager));
+    entries
 }
 
 /// Builds the node's supervision tree, without starting it.
@@ -220,23 +257,25 @@ pub(super) fn build(parts: &Arc<NodeParts>) -> Supervisor {
     with_children(root.noted_in(parts.status.clone()), children, parts)
 }
 
+/// Builds the children that `children` describes, and adds them to `supervisor`.
 fn with_children(
-    supervisor: Supervisor,
+    mut supervisor: Supervisor,
     children: fn(&Shape<'_>) -> Vec<Entry>,
     parts: &Arc<NodeParts>,
 ) -> Supervisor {
     let listeners = parts.bound.lock().iter().map(|bound| bound.listener.name.clone()).collect();
-    let entries = children(&Shape { config: &parts.config, listeners });
-    entries.into_iter().fold(supervisor, |supervisor, entry| match entry.kind {
-        Kind::Actor(make) => supervisor.child(make(parts, &entry.name)),
-        Kind::Supervisor(intensity, children) => {
-            supervisor.child(branch(parts, entry.name, intensity, children))
-        }
-        Kind::Added => supervisor,
-    })
+    for entry in children(&Shape { config: &parts.config, listeners }) {
+        let child = match entry.kind {
+            Kind::Actor(make) => make(parts, &entry.name),
+            Kind::Supervisor(intensity, children) => branch(parts, entry.name, intensity, children),
+            Kind::Added => continue,
+        };
+        supervisor = supervisor.child(child);
+    }
+    supervisor
 }
 
-/// A supervisor as the child of another.
+/// Makes a supervisor that is the child of another. Each restart builds its children anew.
 fn branch(
     parts: &Arc<NodeParts>,
     name: String,
@@ -268,13 +307,14 @@ pub fn describe(config: &Config) -> String {
     picture
 }
 
-fn draw(picture: &mut String, entries: &[Entry], shape: &Shape<'_>, stem: &str) {
-    for (n, entry) in entries.iter().enumerate() {
-        let is_last = n + 1 == entries.len();
+/// Appends a row for each of `entries` and their descendants. Each row starts with `indent`.
+fn draw(picture: &mut String, entries: &[Entry], shape: &Shape<'_>, indent: &str) {
+    for (index, entry) in entries.iter().enumerate() {
+        let is_last = index + 1 == entries.len();
         let (branch, below) = if is_last { ("└─ ", "   ") } else { ("├─ ", "│  ") };
-        row(picture, &format!("{stem}{branch}{}", entry.name), entry.restarts, entry.task);
+        row(picture, &format!("{indent}{branch}{}", entry.name), entry.restarts, entry.task);
         if let Kind::Supervisor(_, children) = entry.kind {
-            draw(picture, &children(shape), shape, &format!("{stem}{below}"));
+            draw(picture, &children(shape), shape, &format!("{indent}{below}"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Looks at the disks of the log directories, that of the metadata included.
+//! Checks the disks of the log directories, including that of the metadata log.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,17 +11,18 @@ use vltava_protocol::problems::{Code, Problem};
 use vltava_runtime::device::Health;
 use vltava_runtime::together::together;
 
-/// The longest wait for a disk. After it, the earlier findings stay.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+/// The longest wait for a disk to be measured. After it, the earlier findings stay.
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What is known of each log directory.
+/// What earlier checks have found, in the order of the log directories.
 pub(super) struct Disks(Vec<Disk>);
 
 #[derive(Default)]
 struct Disk {
     growth: Growth,
     is_full: bool,
-    ahead: Vec<Problem>,
+    /// Warnings that the disk is running out of space or inodes.
+    warnings: Vec<Problem>,
 }
 
 impl Disks {
@@ -29,50 +30,60 @@ impl Disks {
         Self(parts.logs.dirs().iter().map(|_| Disk::default()).collect())
     }
 
-    /// What is wrong now, and what lies ahead.
-    pub(super) async fn look(&mut self, parts: &NodeParts) -> (Vec<Problem>, Vec<Problem>) {
-        let looks = self.0.iter_mut().enumerate().map(|(at, disk)| disk.look(parts, at));
-        let present = together(looks).await.into_iter().flatten().collect();
-        (present, self.0.iter().flat_map(|disk| &disk.ahead).cloned().collect())
+    /// Checks all disks side by side. Returns the present problems, and warnings of coming ones.
+    pub(super) async fn check(&mut self, parts: &NodeParts) -> (Vec<Problem>, Vec<Problem>) {
+        let checks = self.0.iter_mut().enumerate().map(|(index, disk)| disk.check(parts, index));
+        let present = together(checks).await.into_iter().flatten().collect();
+        let warnings = self.0.iter().flat_map(|disk| &disk.warnings).cloned().collect();
+        (present, warnings)
     }
 }
 
 impl Disk {
-    async fn look(&mut self, parts: &NodeParts, at: usize) -> Option<Problem> {
-        let dir = &parts.logs.dirs()[at];
+    /// Checks the log directory at `dir_index`, and updates its warnings.
+    ///
+    /// Returns a problem if the disk has failed, hangs or is full.
+    async fn check(&mut self, parts: &NodeParts, dir_index: usize) -> Option<Problem> {
+        let dir = &parts.logs.dirs()[dir_index];
         let path = dir.path().display().to_string();
         if dir.is_offline() {
-            self.ahead.clear();
+            self.warnings.clear();
             return Some(Problem::has_failed(&path));
         }
         if dir.device().health() != Health::Healthy {
             return Some(Problem::hangs(&path));
         }
+
         let logs = parts.logs.clone();
         let measure = move || {
-            let dir = &logs.dirs()[at];
+            let dir = &logs.dirs()[dir_index];
             // Not `look_whether_full`: it would give the reserve away to whoever is filling the disk.
-            (dir.room().is_full(), logs.files().volume(dir.path()), of_inodes(dir.path()))
+            (dir.room().is_full(), logs.files().volume(dir.path()), check_inodes(dir.path()))
         };
         if super::is_real(parts)
-            && let Ok(Ok((is_full, Some(volume), inodes))) =
-                timeout(LOOK_MAX, dir.device().run(measure)).await
+            && let Ok(Ok((is_full, Some(volume), inode_warning))) =
+                timeout(MEASURE_TIMEOUT, dir.device().run(measure)).await
         {
             self.is_full = is_full || volume.free == 0;
-            let state = self.growth.step(volume, parts.clock.monotonic());
-            let bytes = state.map(|state| {
+            let space_warning = self.growth.step(volume, parts.clock.monotonic()).map(|state| {
                 Code::DiskFills.problem(format!(
                     "the disk of {path} is running out of room: {state} (docs/conditions.md)"
                 ))
             });
-            self.ahead = bytes.into_iter().chain(inodes).collect();
+            self.warnings = space_warning.into_iter().chain(inode_warning).collect();
         }
-        (self.is_full || dir.room().was_full()).then(|| Problem::no_room(&path))
+
+        let has_no_room = self.is_full || dir.room().was_full();
+        has_no_room.then(|| Problem::no_room(&path))
     }
 }
 
-fn of_inodes(path: &Path) -> Option<Problem> {
-    let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_ffree < disk.f_files / 20)?;
+/// Returns a warning if less than 5 % of the inodes of the file system at `path` are free.
+fn check_inodes(path: &Path) -> Option<Problem> {
+    let disk = rustix::fs::statvfs(path).ok()?;
+    if disk.f_ffree >= disk.f_files / 20 {
+        return None;
+    }
     Some(Code::DiskFills.problem(format!(
         "the disk of {} is running out of inodes: it has room for {} more files (docs/conditions.md)",
         path.display(),

@@ -1,5 +1,8 @@
-//! Looks at the groups that this node coordinates: asks the leaders what waits after their offsets, and lets
-//! `machine::progress` judge.
+//! Checks the progress of the groups that this node coordinates.
+//!
+//! It asks the leaders of partitions which records wait after the committed offsets.
+//! `machine::progress` then decides whether a group is stuck, or about to lose records to
+//! retention.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,112 +24,143 @@ use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_requests::api::unread;
 use vltava_runtime::blocking::spawn_blocking;
 
-/// What each committed offset adds to the pause between two looks.
-const OFFSET_MS: u64 = 5;
-/// How long a leader is left alone that does not know the question.
-const UNABLE_FOR: Duration = Duration::from_secs(600);
+/// What each committed offset adds to the pause between two checks.
+const PAUSE_PER_OFFSET_MS: u64 = 5;
+/// How long a leader is not asked again after it has shown that it does not support the request.
+const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(600);
 
+/// Checks the groups again and again, and publishes the findings. Returns at once on a node that is
+/// not a broker.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     let peers = to_brokers(&parts.current, &parts.image, &parts.routes);
-    let mut leaders = Leaders { peers, unable: BTreeMap::new() };
+    let mut leaders = Leaders { peers, unsupported: BTreeMap::new() };
     let mut progress = Progress::default();
-    let mut offsets: u64 = 0;
+    let mut offset_count: u64 = 0;
     while parts.config.is_broker() {
-        sleep(PAUSE + Duration::from_millis(OFFSET_MS * offsets)).await;
+        sleep(PAUSE + Duration::from_millis(PAUSE_PER_OFFSET_MS * offset_count)).await;
+
         let mut groups = Vec::new();
         for answer in parts.context.groups.ask_all(|| GroupRequest::Survey).await {
-            if let Ok(GroupReply::Survey(some)) = answer {
-                groups.extend(some);
+            if let Ok(GroupReply::Survey(shard_groups)) = answer {
+                groups.extend(shard_groups);
             }
         }
-        let before =
-            std::mem::replace(&mut offsets, groups.iter().map(|it| it.offsets.len() as u64).sum());
-        if before + offsets == 0 {
+        let previous_count = offset_count;
+        offset_count = groups.iter().map(|group| group.offsets.len() as u64).sum();
+        // After the last offset has gone, one more round withdraws the earlier findings.
+        if previous_count + offset_count == 0 {
             continue;
         }
+
         let node = parts.clone();
-        let mut all = spawn_blocking(move || by_leader(&node, groups)).await.unwrap_or_default();
-        for (leader, readings) in &mut all {
-            leaders.ask(parts, *leader, readings).await;
+        let mut by_leader =
+            spawn_blocking(move || readings_by_leader(&node, groups)).await.unwrap_or_default();
+        for (leader, readings) in &mut by_leader {
+            leaders.fill_in_unread(parts, *leader, readings).await;
         }
+
         let now = parts.clock.monotonic();
-        let judging =
-            spawn_blocking(move || (progress.step(all.into_values().flatten(), now), progress));
-        let (found, next) = judging.await.unwrap_or_default();
-        progress = next;
-        parts.context.outlook.post("groups", found);
+        let judging = spawn_blocking(move || {
+            (progress.step(by_leader.into_values().flatten(), now), progress)
+        });
+        let (problems, next_progress) = judging.await.unwrap_or_default();
+        progress = next_progress;
+        parts.context.outlook.post("groups", problems);
     }
 }
 
-/// The offsets that somebody still cares for.
-fn by_leader(parts: &NodeParts, groups: Vec<Surveyed>) -> BTreeMap<NodeId, Vec<Reading>> {
+/// Selects the committed offsets that are worth watching, and groups them by the leader of their
+/// partition.
+///
+/// These are the offsets of topics to which members subscribe, and all offsets of an empty group
+/// that has committed recently enough to come back.
+fn readings_by_leader(parts: &NodeParts, groups: Vec<Surveyed>) -> BTreeMap<NodeId, Vec<Reading>> {
     let image = parts.image.load_full();
     // Half of the time for which the offsets are kept: by default that covers a weekend.
-    let abandoned =
+    let abandoned_before =
         parts.clock.now() - Millis::from(parts.config.offsets_retention_minutes()) * 30_000;
-    let mut all = BTreeMap::<_, Vec<_>>::new();
+
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for mut group in groups {
-        let may_return = group.members == 0 && group.committed_at > Some(abandoned);
+        let may_return = group.members == 0 && group.committed_at > Some(abandoned_before);
         group.subscribed.sort_unstable();
         for (topic, partition, offset) in group.offsets {
             let is_read = group.subscribed.binary_search(&topic).is_ok();
-            let state = image.topics.by_name(&topic).and_then(|it| it.partition(partition));
-            let Some(state) = state.filter(|_| offset >= 0 && (is_read || may_return)) else {
+            let state = image.topics.by_name(&topic).and_then(|topic| topic.partition(partition));
+            let Some(state) = state else { continue };
+            let is_watched = offset >= 0 && (is_read || may_return);
+            if !is_watched {
                 continue;
-            };
+            }
+
             let place = (group.group_id.clone(), topic, partition);
             let reading = Reading { place, offset, is_read, unread: None };
-            all.entry(state.leader().unwrap_or(NONE)).or_default().push(reading);
+            by_leader.entry(state.leader().unwrap_or(NONE)).or_default().push(reading);
         }
     }
-    all
+    by_leader
 }
 
+/// Asks the leaders of partitions about unread records.
 struct Leaders {
     peers: Peers,
-    /// Brokers of Kafka or of an earlier release, and when that showed.
-    unable: BTreeMap<NodeId, Instant>,
+    /// The brokers that do not support the request, because they run Kafka or an earlier release,
+    /// and when that showed.
+    unsupported: BTreeMap<NodeId, Instant>,
 }
 
 impl Leaders {
-    async fn ask(&mut self, parts: &NodeParts, leader: NodeId, readings: &mut [Reading]) {
-        let position = |Reading { place, offset, .. }: &Reading| Position {
-            topic: place.1.to_string(),
-            partition: place.2,
-            offset: *offset,
-        };
-        for some in readings.chunks_mut(POSITIONS_MAX) {
-            let positions = Vec::from_iter(some.iter().map(position));
+    /// Asks `leader` what waits after each offset of `readings`, and sets their field `unread`.
+    ///
+    /// It stops at the first request that gets no answer.
+    async fn fill_in_unread(
+        &mut self,
+        parts: &NodeParts,
+        leader: NodeId,
+        readings: &mut [Reading],
+    ) {
+        for chunk in readings.chunks_mut(POSITIONS_MAX) {
+            let positions: Vec<_> = chunk.iter().map(position).collect();
             let answer = if leader == parts.config.node_id() {
                 Some(unread::answer(&parts.context, &positions).await)
             } else {
                 self.ask_other(leader, &positions).await
             };
             let Some(answer) = answer else { return };
-            for (reading, unread) in some.iter_mut().zip(answer) {
+            for (reading, unread) in chunk.iter_mut().zip(answer) {
                 reading.unread = unread;
             }
+
             // This thread also sends the broker's heartbeats.
             sleep(Duration::from_millis(1)).await;
         }
     }
 
+    /// Asks another broker, with a tagged field of DescribeLogDirs. Returns `None` if it does not
+    /// answer, or does not know the field.
     async fn ask_other(
         &mut self,
         leader: NodeId,
         positions: &[Position],
     ) -> Option<Vec<Option<Unread>>> {
-        self.unable.retain(|_, since| since.elapsed() < UNABLE_FOR);
-        if self.unable.contains_key(&leader) {
+        self.unsupported.retain(|_, since| since.elapsed() < UNSUPPORTED_RETRY_AFTER);
+        if self.unsupported.contains_key(&leader) {
             return None;
         }
+
         let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
         request.unknown_tags.push(tag::UNREAD, encode(&positions).as_bytes());
         let response = self.peers.ask(leader, &request).await.ok()?;
+
         let answer = response.unknown_tags.get(tag::UNREAD).and_then(|json| decode(json).ok());
         if answer.is_none() {
-            self.unable.insert(leader, Instant::now());
+            self.unsupported.insert(leader, Instant::now());
         }
         answer
     }
+}
+
+fn position(reading: &Reading) -> Position {
+    let (_, topic, partition) = &reading.place;
+    Position { topic: topic.to_string(), partition: *partition, offset: reading.offset }
 }

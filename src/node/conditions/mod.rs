@@ -1,12 +1,16 @@
-//! Finds a node's conditions ([`vltava_protocol::problems`]) without anybody asking, and tells when they begin and end.
+//! Runs the node's health checks, and reports when a condition begins and when it ends.
 //!
-//! Several looks run side by side, each at its own pace: `disks`, `security`, `groups`, `tenants`, and `walk`.
-//! What lies ahead goes to the board from which requests answer (`api::outlook`). All findings go to `machine::ledger`,
-//! and from there to the log, the history and the metric.
+//! A condition is a problem ([`vltava_protocol::problems`]) that the node finds without anybody
+//! asking. Several checks run side by side, each at its own pace: `disks`, `security`, `groups`,
+//! `tenants`, and `walk`. Warnings of coming trouble are published in `api::outlook`, from which
+//! requests are answered. All findings go to `machine::ledger`, and from there to the log, the
+//! event history and the metric `vltava_conditions`.
 //!
 //! Invariants:
-//! * Work that grows with partitions or offsets runs on the blocking pool, and the more rarely the more there are.
-//! * A node whose files are in memory reads nothing of its machine or its process, so a simulation repeats.
+//! * Work that grows with the number of partitions or offsets runs on the blocking pool, and the
+//!   more rarely the more there are.
+//! * A node whose files are in memory reads nothing of its machine or its process, so that a
+//!   simulation is repeatable.
 
 mod disks;
 mod groups;
@@ -29,19 +33,20 @@ use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_requests::api::problems;
 use vltava_runtime::supervision::{Child, Handle, Task};
 
-/// The interval between two looks at the disks, and two entries in the ledger.
-const TICK: Duration = Duration::from_secs(2);
-/// The shortest interval of the other looks.
+/// The interval between two checks of the disks. The ledger is updated after each of them.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The shortest pause between two runs of the other checks.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The age from which the findings of a cheap look are renewed for a request.
-const STALE: Duration = Duration::from_millis(200);
+/// The age from which a request makes a cheap check run again.
+const STALE_AFTER: Duration = Duration::from_millis(200);
 
 /// The state that outlives the actor.
 #[derive(Default)]
 pub(crate) struct Parts {
     ledger: Mutex<Ledger>,
-    /// The findings of the last walk that are not on the board, because requests find them by themselves.
-    walked: Mutex<Vec<Problem>>,
+    /// The present problems that `walk` found last. They are not published for requests, which find
+    /// them by themselves.
+    present_problems: Mutex<Vec<Problem>>,
 }
 
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
@@ -50,13 +55,13 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
 
 async fn run(parts: Arc<NodeParts>) {
     let mut disks = disks::Disks::new(&parts);
-    let ticks = parts.context.outlook.keep("disks", STALE, async || {
-        let (present, ahead) = disks.look(&parts).await;
-        note(&parts, present);
-        (ahead, TICK)
+    let disk_checks = parts.context.outlook.keep("disks", STALE_AFTER, async || {
+        let (present, upcoming) = disks.check(&parts).await;
+        update_ledger(&parts, present);
+        (upcoming, DISK_CHECK_INTERVAL)
     });
     tokio::join!(
-        ticks,
+        disk_checks,
         security::watch(&parts),
         groups::watch(&parts),
         walk::watch(&parts),
@@ -64,27 +69,32 @@ async fn run(parts: Arc<NodeParts>) {
     );
 }
 
-/// Whether the node runs on a real machine.
+/// Whether the node runs on a real machine, and not with files in memory.
 fn is_real(parts: &NodeParts) -> bool {
     parts.logs.files().is_disk()
 }
 
-/// Enters these and all other findings in the ledger.
-fn note(parts: &NodeParts, mut found: Vec<Problem>) {
-    let own = &parts.features.conditions;
-    found.extend(parts.context.outlook.problems());
-    found.extend(own.walked.lock().iter().cloned());
-    found.extend(problems::of_quorum(&parts.context));
+/// Enters `disk_problems` and the latest findings of all other checks in the ledger, and reports
+/// the conditions that begin or end.
+fn update_ledger(parts: &NodeParts, disk_problems: Vec<Problem>) {
+    let conditions = &parts.features.conditions;
+    let mut findings = disk_problems;
+    findings.extend(parts.context.outlook.problems());
+    findings.extend(conditions.present_problems.lock().iter().cloned());
+    findings.extend(problems::of_quorum(&parts.context));
     if is_real(parts) {
-        found.extend(vltava_client::problems::of_services());
+        findings.extend(vltava_client::problems::of_services());
     }
-    let changes = own.ledger.lock().step(found, parts.clock.monotonic());
+
+    let changes = conditions.ledger.lock().step(findings, parts.clock.monotonic());
     for change in changes {
-        tell(parts, &change);
+        report_change(parts, &change);
     }
 }
 
-fn tell(parts: &NodeParts, Change { problem, lasted_ms }: &Change) {
+/// Writes the beginning or the end of a condition to the log and to the event history.
+fn report_change(parts: &NodeParts, change: &Change) {
+    let Change { problem, lasted_ms } = change;
     let id = parts.config.node_id();
     let code = problem.code.name();
     let topic = problem.topic.as_ref().map(|(topic, _)| topic.as_str());
@@ -92,13 +102,15 @@ fn tell(parts: &NodeParts, Change { problem, lasted_ms }: &Change) {
         None => format!("node {id} reports: {}", problem.nameless()),
         Some(span) => format!("node {id} no longer reports, after {span}: {}", problem.headline()),
     };
+
     match (lasted_ms, problem.severity) {
         (Some(_), _) => tracing::info!(code, group = problem.group, topic, "{text}"),
-        // `survey` has logged it.
+        // `survey` has already logged its notices.
         _ if parts.context.notices.lock().contains(&problem.text) => {}
         (None, Severity::Failing) => tracing::error!(code, "{}", problem.text),
         (None, _) => tracing::warn!(code, "{}", problem.text),
     }
+
     let mut event = Kind::Condition.event(text).of_node(id);
     if let Some(group) = &problem.group {
         event = event.of_group(group);
@@ -109,15 +121,15 @@ fn tell(parts: &NodeParts, Change { problem, lasted_ms }: &Change) {
     parts.context.history.recorder.record(event);
 }
 
-/// The series of conditions.
+/// The metrics of raised conditions, and of the tenants' use of the disks.
 pub(crate) fn families(parts: &NodeParts) -> Vec<Family> {
     let ledger = parts.features.conditions.ledger.lock();
     let samples = Code::ALL.map(|code| Sample::of("code", code.name(), ledger.count(code) as f64));
-    let mut all = vec![Family::gauges(
+    let mut families = vec![Family::gauges(
         "vltava_conditions",
         "The conditions that this node has raised.",
         samples,
     )];
-    all.extend(tenants::families(parts));
-    all
+    families.extend(tenants::families(parts));
+    families
 }

@@ -1,4 +1,5 @@
-//! The looks whose cost grows with the node: at all its partitions, open files and actors.
+//! The health checks whose cost grows with the node, because they walk through all its partitions,
+//! open files and actors.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,88 +19,111 @@ use vltava_requests::api::problems;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::system::system;
 
-/// More restarts of actors than these within this time are a condition.
+/// More than this many restarts of actors within [`RESTART_WINDOW_MS`] are a condition.
 const RESTARTS_MAX: u64 = 3;
-const RESTARTS_MS: Millis = 15 * 60_000;
+const RESTART_WINDOW_MS: Millis = 15 * 60_000;
 
+/// Runs the checks for ever, and publishes their findings. Each partition adds 2 ms to the pause
+/// between two runs.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
-    let mut counts = VecDeque::from([(parts.clock.monotonic(), 0_u64)]);
+    // The time of each run within the window, and the total number of restarts at that time.
+    let mut restart_counts = VecDeque::from([(parts.clock.monotonic(), 0_u64)]);
     loop {
         sleep(PAUSE + Duration::from_millis(2 * parts.table.len() as u64)).await;
+
         let node = parts.clone();
         let walking = spawn_blocking(move || {
-            *node.features.conditions.walked.lock() = present(&node);
-            let mut found = of_limits(&node);
-            found.extend(of_transactions(&node).into_iter().chain(of_healer(&node)));
-            (found, node.status.restarts().iter().map(|(_, count)| count).sum::<u64>())
+            *node.features.conditions.present_problems.lock() = find_present_problems(&node);
+            let mut warnings = check_limits(&node);
+            warnings.extend(check_transactions(&node).into_iter().chain(check_healer(&node)));
+            let restarts: u64 = node.status.restarts().iter().map(|(_, count)| count).sum();
+            (warnings, restarts)
         });
-        let Ok((mut found, restarts)) = walking.await else { continue };
+        let Ok((mut warnings, restarts)) = walking.await else { continue };
+
         let now = parts.clock.monotonic();
-        counts.retain(|(at, _)| now - at < RESTARTS_MS);
-        if counts.front().is_some_and(|(_, before)| restarts > before + RESTARTS_MAX) {
+        restart_counts.retain(|(time, _)| now - time < RESTART_WINDOW_MS);
+        if restart_counts.front().is_some_and(|(_, before)| restarts > before + RESTARTS_MAX) {
             let text = "parts of the node keep failing: `vltava status --actors` shows which, and the log why";
-            found.push(Code::ActorsFail.problem(text));
+            warnings.push(Code::ActorsFail.problem(text));
         }
-        counts.push_back((now, restarts));
-        parts.context.outlook.post("walk", found);
+        restart_counts.push_back((now, restarts));
+
+        parts.context.outlook.post("walk", warnings);
     }
 }
 
-fn present(parts: &NodeParts) -> Vec<Problem> {
+/// Finds what is wrong with the node at present, apart from its disks.
+fn find_present_problems(parts: &NodeParts) -> Vec<Problem> {
     let state = parts.standing.borrow().0;
-    let mut found = match state {
-        // Logs that a stop closes are no condition, and it ends none.
+    let mut present = match state {
+        // The logs that a shutdown closes are not a condition, and a shutdown does not end a
+        // condition either.
         State::PendingControlledShutdown | State::ShuttingDown => {
-            return parts.features.conditions.walked.lock().clone();
+            return parts.features.conditions.present_problems.lock().clone();
         }
         State::Running if parts.config.is_broker() => problems::beside_log_dirs(&parts.context),
         _ => problems::unready(&parts.context),
     };
-    // `disks` has newer findings.
-    found.retain(|one| !matches!(one.code, Code::DiskFull | Code::DiskFailed | Code::DiskHangs));
-    found
+    // The check in `disks` has newer findings.
+    present.retain(|problem| {
+        !matches!(problem.code, Code::DiskFull | Code::DiskFailed | Code::DiskHangs)
+    });
+    present
 }
 
-fn of_limits(parts: &NodeParts) -> Vec<Problem> {
-    let mut all = Vec::new();
+/// Warns of each limit on connections or open files of which nine tenths are used.
+fn check_limits(parts: &NodeParts) -> Vec<Problem> {
+    // What is limited, the present use, the limit, and the setting that raises it.
+    let mut limits = Vec::new();
     for (listener, used, max) in parts.features.listeners.limits.use_of_limits() {
-        let what = listener.map(|name| format!("connections of the listener {name}"));
-        all.push((
-            what.unwrap_or_else(|| "connections".to_owned()),
-            used as u64,
-            max as u64,
-            "max.connections",
-        ));
+        let what = match listener {
+            Some(name) => format!("connections of the listener {name}"),
+            None => "connections".to_owned(),
+        };
+        limits.push((what, used as u64, max as u64, "max.connections"));
     }
     if super::is_real(parts)
         && let Some((used, max)) =
             system().usage().open_files.zip(getrlimit(Resource::Nofile).current)
     {
-        all.push(("open files".to_owned(), used as u64, max, "LimitNOFILE or `ulimit -Hn`"));
+        limits.push(("open files".to_owned(), used as u64, max, "LimitNOFILE or `ulimit -Hn`"));
     }
-    all.retain(|(_, used, max, _)| *used > 0 && *used >= max - max / 10);
-    all.sort();
-    let problem = |(what, used, max, setting)| {
+
+    limits.retain(|(_, used, max, _)| *used > 0 && *used >= max - max / 10);
+    limits.sort();
+    limits.into_iter().map(|(what, used, max, setting)| {
         Code::LimitNear.problem(format!(
             "the {what} are near their limit: {used} of {max}. See `vltava clients`, or raise {setting}"
         ))
-    };
-    all.into_iter().map(problem).collect()
+    }).collect()
 }
 
-fn of_transactions(parts: &NodeParts) -> Option<Problem> {
-    let late =
+/// Returns a problem if the oldest open transaction in the partitions that this broker leads has
+/// outlasted every timeout.
+fn check_transactions(parts: &NodeParts) -> Option<Problem> {
+    let late_before =
         parts.clock.now() - Millis::from(parts.config.transaction_max_timeout_ms()) - LATE_MS;
-    let led = parts.table.all().into_iter().filter(|one| one.leads());
-    let open =
-        led.filter_map(|one| Some((one.open_view()?.oldest_transaction()?, one.name.clone())));
-    let (_, place) = open.min().filter(|(since, _)| *since < late)?;
+    let (open_since, place) = parts
+        .table
+        .all()
+        .into_iter()
+        .filter(|replica| replica.leads())
+        .filter_map(|replica| {
+            Some((replica.open_view()?.oldest_transaction()?, replica.name.clone()))
+        })
+        .min()?;
+    if open_since >= late_before {
+        return None;
+    }
+
     let headline = "a transaction is open beyond every timeout";
     let text = format!("{headline}: see `vltava why lso {place}`");
     Some(Code::TransactionHangs.problem(text).of_topic(&place.topic, headline))
 }
 
-fn of_healer(parts: &NodeParts) -> Option<Problem> {
+/// Returns a problem if the healer reports something that it cannot repair.
+fn check_healer(parts: &NodeParts) -> Option<Problem> {
     let status = parts.context.healer.status.lock();
     let is_stuck = status.as_ref()?.lines.iter().any(|line| line.kind == Kind::Stuck);
     is_stuck.then(|| {

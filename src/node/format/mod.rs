@@ -61,19 +61,19 @@ pub struct Request {
     pub controller_listener_name: String,
     /// Whether the quorum's voters are records rather than configuration.
     pub has_dynamic_quorum: bool,
-    /// The voters that a dynamic quorum begins with; none where they are unknown to this node.
+    /// The voters that a dynamic quorum begins with, or `None` if this node does not know them.
     pub initial_voters: Option<Vec<InitialVoter>>,
-    /// The id of the metadata directory, unless the voters name it; with none it gets a new one.
+    /// The id of the metadata directory, unless the voters name it. With `None` it gets a new one.
     pub directory_id: Option<Uuid>,
-    /// `--release-version`.
+    /// The `metadata.version` that `--release-version` has chosen.
     pub release_version: Option<MetadataVersion>,
-    /// `--feature`.
+    /// The levels that `--feature` has chosen, by the name of the feature.
     pub feature_levels: BTreeMap<String, i16>,
-    /// `--add-scram`.
+    /// The arguments of `--add-scram`, one for each user.
     pub scram: Vec<String>,
     /// Whether formatted directories are skipped rather than an error.
     pub ignore_formatted: bool,
-    /// The current time.
+    /// The current time, in ms since 1970.
     pub now: Millis,
 }
 
@@ -101,7 +101,8 @@ impl Request {
         }
     }
 
-    /// Formats the directories and reports on `out`.
+    /// Formats the directories that are empty, and reports its progress on `out`. The whole request
+    /// is checked before anything is written.
     pub fn run(&self, files: &dyn Files, out: &mut dyn Write) -> Result<(), Failure> {
         let version = self.effective_version()?;
         let levels = self.effective_levels(version)?;
@@ -115,6 +116,7 @@ impl Request {
                 records.push(scram::record(argument)?);
             }
         }
+
         let mut empty = self.empty_directories(files, out)?;
         // The metadata directory comes first. If the process died after formatting only others, a container would take
         // the cluster for an existing one at its next start, and format the metadata directory without voters.
@@ -123,6 +125,7 @@ impl Request {
             say(out, "All of the log directories are already formatted.")?;
             return Ok(());
         }
+
         say(out, &format!("Bootstrap metadata: {}", bootstrap_text(&records, version)))?;
         let kraft_version = levels.get(KRAFT_VERSION).copied().unwrap_or(0);
         let snapshot = self.first_snapshot(&records, version, kraft_version)?;
@@ -132,6 +135,7 @@ impl Request {
         Ok(())
     }
 
+    /// The `metadata.version` to format with: the one chosen by either option, or else the latest.
     fn effective_version(&self) -> Result<MetadataVersion, Failure> {
         match (self.feature_levels.get(METADATA_VERSION), self.release_version) {
             (Some(_), Some(_)) => Err(Failure::Terse(
@@ -158,23 +162,26 @@ impl Request {
         let mut levels = bootstrap::default_levels(version);
         for (name, &level) in &self.feature_levels {
             if name != METADATA_VERSION && Feature::find(name).is_none() {
-                let mut known = FEATURES.each_ref().map(|feature| feature.name);
-                known.sort_unstable();
-                let known = known.join(", ");
+                let mut supported = FEATURES.each_ref().map(|feature| feature.name);
+                supported.sort_unstable();
+                let supported = supported.join(", ");
                 return Err(Failure::Terse(format!(
-                    "Unsupported feature: {name}. Supported features are: {known}"
+                    "Unsupported feature: {name}. Supported features are: {supported}"
                 )));
             }
             levels.insert(name.clone(), level);
         }
         levels.insert(METADATA_VERSION.into(), version.level());
         levels.insert(KRAFT_VERSION.into(), self.kraft_version()?);
+
         for (name, &level) in levels.iter().filter(|(name, _)| *name != METADATA_VERSION) {
             check_level(name, level, &levels)?;
         }
         Ok(levels)
     }
 
+    /// The level of `kraft.version`: 1 for a dynamic quorum, and 0 for fixed voters. A level given
+    /// with `--feature` must agree with that.
     fn kraft_version(&self) -> Result<i16, Failure> {
         const FLAGS: &str = "--standalone, --initial-controllers or --no-initial-controllers";
         let dynamic = self.has_dynamic_quorum;
@@ -191,60 +198,63 @@ impl Request {
         }
     }
 
-    /// The directories that are not formatted. Fails for one of another cluster or node, and for a formatted one unless
-    /// `ignore_formatted` is set. Unreadable directories are skipped: a node starts without them, too.
+    /// Returns the directories that are not formatted.
+    ///
+    /// Fails for a directory of another cluster or node, and for any formatted one unless
+    /// `ignore_formatted` is set. Unreadable directories are skipped: a node starts without them,
+    /// too.
     fn empty_directories(
         &self,
         files: &dyn Files,
         out: &mut dyn Write,
     ) -> Result<Vec<&Path>, Failure> {
         let mut empty = Vec::new();
-        let mut failed = Vec::new();
-        let mut first = None;
+        let mut unreadable = Vec::new();
+        let mut first_formatted = None;
         for directory in &self.directories {
-            let Ok(found) = MetaProperties::read(files, directory) else {
-                failed.push(directory.display());
-                continue;
-            };
-            match found {
-                Some(found) => {
-                    self.verify(directory, &found)?;
-                    first.get_or_insert(directory);
+            match MetaProperties::read(files, directory) {
+                Err(_) => unreadable.push(directory.display()),
+                Ok(Some(properties)) => {
+                    self.check_identity(directory, &properties)?;
+                    first_formatted.get_or_insert(directory);
                 }
-                None => match misread::advice(files, directory) {
-                    Some(advice) => return Err(Failure::Terse(advice)),
-                    None => empty.push(directory.as_path()),
-                },
+                Ok(None) => {
+                    if let Some(advice) = misread::advice(files, directory) {
+                        return Err(Failure::Terse(advice));
+                    }
+                    empty.push(directory.as_path());
+                }
             }
         }
-        if let Some(first) = first
+
+        if let Some(formatted) = first_formatted
             && !self.ignore_formatted
         {
             return Err(Failure::Terse(format!(
                 "Log directory {} is already formatted. With --ignore-formatted it is skipped.",
-                first.display()
+                formatted.display()
             )));
         }
-        for path in &failed {
+        for path in &unreadable {
             say(out, &format!("The log directory {path} cannot be read, and is skipped."))?;
         }
-        if failed.len() == self.directories.len() {
-            Err(Failure::Terse("No available log directories to format.".into()))
-        } else {
-            Ok(empty)
+        if unreadable.len() == self.directories.len() {
+            return Err(Failure::Terse("No available log directories to format.".into()));
         }
+        Ok(empty)
     }
 
-    fn verify(&self, directory: &Path, found: &MetaProperties) -> Result<(), Failure> {
+    /// Checks that the `meta.properties` of a formatted directory names this cluster and this node.
+    fn check_identity(&self, directory: &Path, properties: &MetaProperties) -> Result<(), Failure> {
         let path = directory.join("meta.properties");
         let path = path.display();
         let expected = &self.cluster_id;
-        if let Some(read) = found.cluster_id.as_ref().filter(|read| *read != expected) {
+        if let Some(read) = properties.cluster_id.as_ref().filter(|read| *read != expected) {
             return Err(Failure::new(format!(
                 "Invalid cluster.id in: {path}. Expected {expected}, but read {read}"
             )));
         }
-        if let Some(read) = found.node_id.filter(|&read| read != self.node_id) {
+        if let Some(read) = properties.node_id.filter(|&read| read != self.node_id) {
             return Err(Failure::new(format!(
                 "node.id is {}, but {path} belongs to node {read}. Correct node.id or the directories. A new node \
                  needs empty ones.",
@@ -254,7 +264,10 @@ impl Request {
         Ok(())
     }
 
-    /// `meta.properties` is written last: a directory that has it is complete.
+    /// Creates `directory` and its `meta.properties`. A controller's metadata directory also gets
+    /// `snapshot` as the start of its log.
+    ///
+    /// `meta.properties` is written last, so that a directory that has it is complete.
     fn format_directory(
         &self,
         files: &dyn Files,
@@ -264,9 +277,10 @@ impl Request {
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         let is_metadata = directory == self.metadata_directory;
-        let voters = self.initial_voters.as_deref().filter(|_| is_metadata);
-        let me = voters.and_then(|voters| voters.iter().find(|voter| voter.id == self.node_id));
-        let what = match (is_metadata, voters, me) {
+        let voters = if is_metadata { self.initial_voters.as_deref() } else { None };
+        let own_voter =
+            voters.and_then(|voters| voters.iter().find(|voter| voter.id == self.node_id));
+        let what = match (is_metadata, voters, own_voter) {
             (false, ..) => "data directory",
             (true, None, _) => "metadata directory",
             (true, Some(_), None) => "dynamic metadata directory",
@@ -276,18 +290,24 @@ impl Request {
             out,
             &format!("Formatting {what} {} with metadata.version {version}.", directory.display()),
         )?;
+
         files.create_dir(directory).map_err(Error::io(directory.display()))?;
         if is_metadata && self.is_controller {
             let log = directory.join(format!("{METADATA_TOPIC}-0"));
             files.create_dir(&log).map_err(Error::io(log.display()))?;
             snapshot::write(files, &log, SnapshotId::BOOTSTRAP, snapshot)?;
         }
-        let given = me.map(|me| me.directory_id).or(self.directory_id.filter(|_| is_metadata));
+
+        let given_id = match own_voter {
+            Some(voter) => Some(voter.directory_id),
+            None if is_metadata => self.directory_id,
+            None => None,
+        };
         let properties = MetaProperties {
             version: 1,
             cluster_id: Some(self.cluster_id.clone()),
             node_id: Some(self.node_id),
-            directory_id: Some(given.unwrap_or_else(Uuid::random)),
+            directory_id: Some(given_id.unwrap_or_else(Uuid::random)),
         };
         properties.write(files, directory)?;
         Ok(())
@@ -314,12 +334,13 @@ impl Request {
     }
 }
 
-/// Whether `name` may be at `level` in a cluster at `levels`, and whether Kafka has it.
+/// Checks that Kafka has the feature `name` at `level`, and that `levels` satisfies what this level
+/// depends on.
 fn check_level(name: &str, level: i16, levels: &BTreeMap<String, i16>) -> Result<(), Failure> {
-    let Some(known) = Feature::find(name).and_then(|feature| feature.level(level)) else {
+    let Some(definition) = Feature::find(name).and_then(|feature| feature.level(level)) else {
         return Err(Failure::new(format!("No feature:{name} with feature level {level}")));
     };
-    if let Some(&(needs, least)) = known
+    if let Some(&(needs, least)) = definition
         .dependencies
         .iter()
         .find(|(needs, least)| levels.get(*needs).is_none_or(|level| level < least))
@@ -329,41 +350,44 @@ fn check_level(name: &str, level: i16, levels: &BTreeMap<String, i16>) -> Result
     Ok(())
 }
 
+/// Writes a line of progress.
 fn say(out: &mut dyn Write, line: &str) -> Result<(), Failure> {
     writeln!(out, "{line}").map_err(|error| Failure::Other(error.into()))
 }
 
-/// The text of Kafka's `BootstrapMetadata`.
-fn bootstrap_text(all: &[MetadataRecord], version: MetadataVersion) -> String {
-    let text = |record: &MetadataRecord| {
-        let at = records::record_version(record, version);
-        let body = match record {
-            MetadataRecord::FeatureLevel(record) => {
-                format!(
-                    "FeatureLevelRecord(name='{}', featureLevel={})",
-                    record.name, record.feature_level
-                )
-            }
-            MetadataRecord::UserScramCredential(record) => format!(
-                "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, \
-                 iterations={})",
-                record.name,
-                record.mechanism,
-                java_bytes(&record.salt),
-                java_bytes(&record.stored_key),
-                java_bytes(&record.server_key),
-                record.iterations
-            ),
-            other => format!("{other:?}"),
-        };
-        format!("ApiMessageAndVersion({body} at version {at})")
-    };
-    let texts: Vec<_> = all.iter().map(text).collect();
-    let texts = texts.join(", ");
+/// The first records of a cluster, as Kafka prints its `BootstrapMetadata`.
+fn bootstrap_text(records: &[MetadataRecord], version: MetadataVersion) -> String {
+    let texts =
+        records.iter().map(|record| record_text(record, version)).collect::<Vec<_>>().join(", ");
     let level = version.level();
     format!(
         "BootstrapMetadata(records=[{texts}], metadataVersionLevel={level}, source=format command)"
     )
+}
+
+/// A record, as Kafka prints an `ApiMessageAndVersion`.
+fn record_text(record: &MetadataRecord, version: MetadataVersion) -> String {
+    let record_version = records::record_version(record, version);
+    let body = match record {
+        MetadataRecord::FeatureLevel(record) => {
+            format!(
+                "FeatureLevelRecord(name='{}', featureLevel={})",
+                record.name, record.feature_level
+            )
+        }
+        MetadataRecord::UserScramCredential(record) => format!(
+            "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, \
+             iterations={})",
+            record.name,
+            record.mechanism,
+            java_bytes(&record.salt),
+            java_bytes(&record.stored_key),
+            java_bytes(&record.server_key),
+            record.iterations
+        ),
+        other => format!("{other:?}"),
+    };
+    format!("ApiMessageAndVersion({body} at version {record_version})")
 }
 
 /// An array of signed bytes, as Java prints it.
@@ -386,7 +410,9 @@ pub(crate) fn stored_cluster_in(
     let mut failed = None;
     for directory in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
         match MetaProperties::read(files, &directory) {
-            Ok(found) => stored = stored.or(found.and_then(|found| found.cluster_id)),
+            Ok(properties) => {
+                stored = stored.or(properties.and_then(|properties| properties.cluster_id))
+            }
             Err(error) => failed = Some(error),
         }
     }
@@ -413,17 +439,20 @@ pub fn format_with_users(
     users: Vec<String>,
     now: Millis,
 ) -> Result<String, Failure> {
-    let found = stored_cluster(config)?;
+    let stored_id = stored_cluster(config)?;
+    let is_new_cluster = stored_id.is_none();
+    let cluster_id = cluster_id.map(str::to_owned).or(stored_id);
+
     let mut request = Request::new(config, "", now);
-    let id = cluster_id.map(str::to_owned).or_else(|| found.clone());
-    request.cluster_id = id.unwrap_or_else(|| Uuid::random().to_string());
+    request.cluster_id = cluster_id.unwrap_or_else(|| Uuid::random().to_string());
     request.ignore_formatted = true;
-    if found.is_none() {
+    if is_new_cluster {
         request.scram = users;
     }
-    if found.is_none() && request.has_dynamic_quorum && config.is_controller() {
+    if is_new_cluster && request.has_dynamic_quorum && config.is_controller() {
         request.initial_voters = Some(standalone(config)?);
     }
+
     request.run(&Disk, &mut std::io::sink())?;
     Ok(request.cluster_id)
 }

@@ -1,4 +1,5 @@
-//! `--add-scram`: `SCRAM-SHA-256=[name=alice,password=alice-secret]`.
+//! Parses the argument of `--add-scram`, such as
+//! `SCRAM-SHA-256=[name=alice,password=alice-secret]`.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +25,18 @@ pub(super) fn record(argument: &str) -> Result<MetadataRecord, Failure> {
     let Some(mechanism) = Mechanism::from_name(name) else {
         return Err(terse(format!("The add-scram mechanism {name} is not supported.")));
     };
-    credential(mechanism, &mut settings(rest)?)
+    credential(mechanism, &mut parse_settings(rest)?)
 }
 
-fn settings(text: &str) -> Result<BTreeMap<String, String>, Failure> {
+/// Parses `[key=value,…]`. A value may be in double quotes.
+fn parse_settings(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     let Some(text) = text.strip_prefix('[') else {
         return Err(terse("Expected configuration string to start with ["));
     };
     let Some(text) = text.strip_suffix(']') else {
         return Err(terse("Expected configuration string to end with ]"));
     };
+
     let mut settings = BTreeMap::new();
     for pair in text.split(',') {
         let Some((key, value)) = pair.split_once('=') else {
@@ -48,6 +51,9 @@ fn settings(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     Ok(settings)
 }
 
+/// Builds the record of a user from either a `password`, or a `saltedpassword` with its `salt`.
+///
+/// It takes the settings that it knows out of `settings`, and fails if any others are left.
 fn credential(
     mechanism: Mechanism,
     settings: &mut BTreeMap<String, String>,
@@ -56,12 +62,13 @@ fn credential(
         return Err(terse("You must supply 'name' to add-scram"));
     };
     let salt = settings.remove("salt").map(|text| decode("salt", &text)).transpose()?;
-    let iterations = iterations(mechanism, settings.remove("iterations"))?;
+    let iterations = parse_iterations(mechanism, settings.remove("iterations"))?;
     let password = settings.remove("password");
     let salted = settings
         .remove("saltedpassword")
         .map(|text| decode("saltedPassword", &text))
         .transpose()?;
+
     let (salt, salted) = match (password, salted, salt) {
         (Some(password), _, _) if password.is_empty() => {
             return Err(Failure::new("Empty key"));
@@ -83,6 +90,7 @@ fn credential(
         let unknown: Vec<_> = settings.keys().map(String::as_str).collect();
         return Err(terse(format!("Unknown SCRAM configurations: {}", unknown.join(", "))));
     }
+
     let credential = mechanism.credential(&salt, &salted, iterations);
     Ok(MetadataRecord::UserScramCredential(UserScramCredentialRecord {
         name,
@@ -95,11 +103,14 @@ fn credential(
     }))
 }
 
-fn iterations(mechanism: Mechanism, text: Option<String>) -> Result<i32, Failure> {
+/// Parses the number of iterations, and checks it against the limits of `mechanism`. The default is
+/// its minimum.
+fn parse_iterations(mechanism: Mechanism, text: Option<String>) -> Result<i32, Failure> {
     let Some(text) = text else { return Ok(mechanism.min_iterations()) };
     let Ok(iterations) = text.trim().parse::<i32>() else {
         return Err(terse(format!("Failed to parse iterations count: {text}")));
     };
+
     let name = mechanism.name().replace('-', "_");
     let min = mechanism.min_iterations();
     let max = mechanism.max_iterations();
@@ -123,7 +134,9 @@ fn random_salt() -> Vec<u8> {
     const SYMBOLS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     let mut salt = vec![0; 26];
     getrandom::fill(&mut salt).expect("the system has a source of randomness");
-    salt.iter_mut().for_each(|byte| *byte = SYMBOLS[usize::from(*byte % 32)]);
+    for byte in &mut salt {
+        *byte = SYMBOLS[usize::from(*byte % 32)];
+    }
     salt
 }
 

@@ -21,14 +21,15 @@ pub struct InitialVoter {
     pub port: u16,
 }
 
-/// The voters of `--initial-controllers`, by node id.
+/// Parses the argument of `--initial-controllers`. Returns the voters in the order of their node
+/// ids.
 pub fn parse(text: &str) -> Result<Vec<InitialVoter>, Failure> {
     if text.trim().is_empty() {
         return Err(Failure::new("No voters given."));
     }
     let mut voters = BTreeMap::new();
     for part in java::tokens(text.trim(), ',') {
-        let voter = parse_one(part)?;
+        let voter = parse_voter(part)?;
         let id = voter.id;
         if voters.insert(id, voter).is_some() {
             return Err(Failure::new(format!("Node id {id} was specified more than once.")));
@@ -37,34 +38,38 @@ pub fn parse(text: &str) -> Result<Vec<InitialVoter>, Failure> {
     Ok(voters.into_values().collect())
 }
 
-fn parse_one(text: &str) -> Result<InitialVoter, Failure> {
-    let wrong = |message: &str| Failure::new(message);
-    let text = text.trim();
-    let (id, rest) =
-        text.split_once('@').ok_or_else(|| wrong("No @ found in dynamic voter string."))?;
-    let id: NodeId = id.parse().map_err(|_| wrong("A voter's node id is not a number."))?;
+/// Parses `id@host:port:directory`. It goes field by field, to give Kafka's error message for each
+/// missing one.
+fn parse_voter(text: &str) -> Result<InitialVoter, Failure> {
+    let (id, rest) = text
+        .trim()
+        .split_once('@')
+        .ok_or_else(|| Failure::new("No @ found in dynamic voter string."))?;
+    let id: NodeId = id.parse().map_err(|_| Failure::new("A voter's node id is not a number."))?;
     if id < 0 {
-        return Err(wrong(&format!("The voter's node id {id} is negative.")));
+        return Err(Failure::new(format!("The voter's node id {id} is negative.")));
     }
-    // Parses `host:port:directory` by hand, to give Kafka's error message for each missing field.
+
+    // A prefix such as `CONTROLLER://` is ignored.
     let rest = rest.split_once("://").map_or(rest, |(_, address)| address);
     let (host, rest) = match rest.strip_prefix('[') {
-        Some(rest) => {
-            let missing = "A voter's IPv6 address lacks its closing bracket.";
-            rest.split_once(']').ok_or_else(|| wrong(missing))?
-        }
+        Some(rest) => rest
+            .split_once(']')
+            .ok_or_else(|| Failure::new("A voter's IPv6 address lacks its closing bracket."))?,
         None => rest.split_at(rest.find(':').unwrap_or(rest.len())),
     };
     let rest = rest
         .strip_prefix(':')
-        .ok_or_else(|| wrong("No colon following hostname could be found."))?;
-    let missing = "No colon following port could be found.";
-    let (port, directory) = rest.split_once(':').ok_or_else(|| wrong(missing))?;
-    let port: i64 = port.parse().map_err(|_| wrong("A voter's port is not a number."))?;
+        .ok_or_else(|| Failure::new("No colon following hostname could be found."))?;
+
+    let (port, directory) = rest
+        .split_once(':')
+        .ok_or_else(|| Failure::new("No colon following port could be found."))?;
+    let port: i64 = port.parse().map_err(|_| Failure::new("A voter's port is not a number."))?;
     let port = u16::try_from(port)
-        .map_err(|_| wrong(&format!("Invalid port {port} in dynamic voter string.")))?;
+        .map_err(|_| Failure::new(format!("Invalid port {port} in dynamic voter string.")))?;
     let directory_id =
-        directory.parse().map_err(|_| wrong("A voter's directory id is not valid."))?;
+        directory.parse().map_err(|_| Failure::new("A voter's directory id is not valid."))?;
     Ok(InitialVoter { id, directory_id, host: host.to_owned(), port })
 }
 
@@ -86,7 +91,7 @@ pub fn standalone(config: &Config) -> Result<Vec<InitialVoter>, Failure> {
 
 /// The record of the voters in the quorum's log; `listener` is the name of their controller listeners.
 pub(crate) fn record(voters: &[InitialVoter], listener: &str) -> VotersRecord {
-    let voter = |voter: &InitialVoter| Voter {
+    let voters = voters.iter().map(|voter| Voter {
         voter_id: voter.id,
         voter_directory_id: voter.directory_id,
         endpoints: vec![Endpoint {
@@ -100,6 +105,6 @@ pub(crate) fn record(voters: &[InitialVoter], listener: &str) -> VotersRecord {
             ..Default::default()
         },
         ..Default::default()
-    };
-    VotersRecord { voters: voters.iter().map(voter).collect(), ..Default::default() }
+    });
+    VotersRecord { voters: voters.collect(), ..Default::default() }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::replicas::{Here, One};
-use super::{by, flag};
+use super::replicas::{LocalReplicas, ScrapedReplica};
+use super::{flag, samples_by};
 use vltava_metadata::Image;
 use vltava_metadata::cluster::BrokerRegistration;
 use vltava_metadata::topics::TopicImage;
@@ -26,9 +26,7 @@ pub(super) fn controller(image: &Image, quorum: &Quorum, node_id: NodeId) -> Vec
     let leads = quorum.leader_and_epoch().leader_id == Some(node_id);
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.iter());
     let brokers = || image.cluster.brokers.values();
-    let imbalanced = |(_, partition): &(_, &vltava_metadata::topics::PartitionRegistration)| {
-        partition.leader != partition.preferred_replica()
-    };
+
     let rows = [
         ("activecontrollercount", "1 on the active controller.", flag(leads)),
         ("globaltopiccount", "Topics of the cluster.", image.topics.len() as f64),
@@ -41,7 +39,9 @@ pub(super) fn controller(image: &Image, quorum: &Quorum, node_id: NodeId) -> Vec
         (
             "preferredreplicaimbalancecount",
             "Partitions that their preferred replica does not lead.",
-            partitions().filter(imbalanced).count() as f64,
+            partitions()
+                .filter(|(_, partition)| partition.leader != partition.preferred_replica())
+                .count() as f64,
         ),
         (
             "activebrokercount",
@@ -74,21 +74,32 @@ pub(super) fn controller(image: &Image, quorum: &Quorum, node_id: NodeId) -> Vec
             quorum.metrics().leaders() as f64,
         ),
     ];
-    let row = |(name, help, value): (&str, &'static str, f64)| {
-        Family::gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value)
-    };
-    rows.into_iter().map(row).chain([broker_states(image)]).collect()
+
+    rows.into_iter()
+        .map(|(name, help, value)| {
+            Family::gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value)
+        })
+        .chain([broker_states(image)])
+        .collect()
+}
+
+/// The number that Kafka's `BrokerRegistrationState` has for the state of `broker`.
+fn state_number(broker: &BrokerRegistration) -> f64 {
+    if broker.fenced {
+        10.0
+    } else if broker.in_controlled_shutdown {
+        20.0
+    } else {
+        30.0
+    }
 }
 
 fn broker_states(image: &Image) -> Family {
-    // The numbers are those of Kafka's `BrokerRegistrationState`.
-    let number = |broker: &BrokerRegistration| match broker.fenced {
-        true => 10.0,
-        false if broker.in_controlled_shutdown => 20.0,
-        false => 30.0,
-    };
-    let samples =
-        image.cluster.brokers.iter().map(|(id, broker)| Sample::of("broker", id, number(broker)));
+    let samples = image
+        .cluster
+        .brokers
+        .iter()
+        .map(|(id, broker)| Sample::of("broker", id, state_number(broker)));
     Family::gauges(
         "kafka_controller_kafkacontroller_brokerregistrationstate",
         "10 for a broker that does not serve, 20 for one that is about to stop, and else 30.",
@@ -122,65 +133,81 @@ pub(super) fn elections(metrics: &Metrics) -> [Family; 2] {
 pub(super) struct Reporter {
     node_id: NodeId,
     /// Whether this node reports the number of brokers, and partitions and topics without a leader.
-    has_rest: bool,
+    reports_leaderless: bool,
 }
 
 impl Reporter {
     /// Series that belong to no partition leader are reported by the live broker with the lowest id, or if there is
     /// none, by the active controller.
     pub(super) fn new(image: &Image, quorum: &Quorum, node_id: NodeId) -> Self {
-        let first = image.cluster.alive_brokers().map(|broker| broker.id).min();
-        Self { node_id, has_rest: first.or(quorum.leader_and_epoch().leader_id) == Some(node_id) }
+        let first_broker = image.cluster.alive_brokers().map(|broker| broker.id).min();
+        let reporter = first_broker.or(quorum.leader_and_epoch().leader_id);
+        Self { node_id, reports_leaderless: reporter == Some(node_id) }
     }
 
     /// Whether this node reports a topic as a whole: it leads the first partition that has a leader.
-    pub(super) fn has(self, topic: &TopicImage) -> bool {
+    pub(super) fn reports_topic(self, topic: &TopicImage) -> bool {
         let leader = topic.partitions.iter().find_map(|(_, partition)| partition.leader());
-        leader.map_or(self.has_rest, |leader| leader == self.node_id)
+        leader.map_or(self.reports_leaderless, |leader| leader == self.node_id)
     }
 }
 
 /// The series of kafka_exporter. A partition is reported by its leader, if it has one.
-pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page {
+pub(super) fn topics(local: &LocalReplicas<'_>, image: &Image, reporter: Reporter) -> Page {
     let node_id = reporter.node_id;
     let mut table = Table::new(PARTITIONS);
     // Checks the metadata too: a replica becomes leader a moment before the published metadata says so.
-    for One { known, view, end, .. } in here.led().filter(|one| one.known.leader == node_id) {
+    let led = local.led().filter(|scraped| scraped.listed.leader == node_id);
+    for ScrapedReplica { listed, view, end, .. } in led {
         table.add_text(
-            &[&known.labels],
+            &[&listed.labels],
             [
-                Some(f64::from(known.leader)),
-                Some(flag(known.is_led_as_preferred)),
-                Some(known.replicas as f64),
-                Some(known.in_sync as f64),
-                Some(flag(known.in_sync < known.replicas)),
+                Some(f64::from(listed.leader)),
+                Some(flag(listed.is_led_as_preferred)),
+                Some(listed.replicas as f64),
+                Some(listed.in_sync as f64),
+                Some(flag(listed.in_sync < listed.replicas)),
                 end.map(|end| end as f64),
                 view.as_ref().map(|view| view.log_start_offset() as f64),
             ],
         );
     }
-    let own = image.topics.iter().filter(|topic| reporter.has(topic));
-    let partitions = own.map(|topic| (&topic.name, topic.partitions.len() as f64));
-    let mut families =
-        vec![Family::gauges("kafka_topic_partitions", "Partitions.", by("topic", partitions))];
-    if reporter.has_rest {
+
+    let partition_counts = image
+        .topics
+        .iter()
+        .filter(|topic| reporter.reports_topic(topic))
+        .map(|topic| (&topic.name, topic.partitions.len() as f64));
+    let samples = samples_by("topic", partition_counts);
+    let mut families = vec![Family::gauges("kafka_topic_partitions", "Partitions.", samples)];
+
+    if reporter.reports_leaderless {
         let brokers = image.cluster.alive_brokers().count() as f64;
         families.push(Family::gauge("kafka_brokers", "Brokers that serve.", brokers));
-        image.topics.iter().for_each(|topic| add_leaderless(&mut table, topic));
+        for topic in image.topics.iter() {
+            add_leaderless(&mut table, topic);
+        }
     }
-    let me = image.cluster.broker(node_id).and_then(|broker| broker.listeners.first());
-    families.extend(me.map(|at| {
-        let address = format!("{}:{}", at.host, at.port);
+
+    if let Some(broker) = image.cluster.broker(node_id)
+        && let Some(listener) = broker.listeners.first()
+    {
+        let address = format!("{}:{}", listener.host, listener.port);
         let labels = vec![("id", node_id.to_string()), ("address", address)];
         let help = "1 for each broker, reported by that broker.";
-        Family::gauges("kafka_broker_info", help, vec![Sample { labels, value: 1.0 }])
-    }));
+        families.push(Family::gauges(
+            "kafka_broker_info",
+            help,
+            vec![Sample { labels, value: 1.0 }],
+        ));
+    }
     Page { families, tables: vec![table] }
 }
 
 /// Adds the partitions of a topic that have no leader. None of their replicas is in sync with anything.
 fn add_leaderless(table: &mut Table, topic: &TopicImage) {
-    for (partition, state) in topic.partitions.iter().filter(|(_, one)| one.leader().is_none()) {
+    for (partition, state) in topic.partitions.iter().filter(|(_, state)| state.leader().is_none())
+    {
         let leader = f64::from(state.leader);
         let replicas = state.replicas.len() as f64;
         table.add(

@@ -8,62 +8,75 @@ use crate::parts::NodeParts;
 use vltava_metrics::{Family, Rate, Sample};
 use vltava_protocol::types::Millis;
 
-/// How fast each listener accepts connections and closes them.
+/// For each listener, the rates at which it accepts connections and closes them.
 #[derive(Debug, Default)]
 pub(super) struct Rates(Mutex<HashMap<String, [Rate; 2]>>);
 
 /// One listener at a scrape.
 struct Listener {
     name: String,
+    /// The number of open connections.
     count: usize,
+    /// The number of connections accepted since the start.
     accepted: u64,
     /// How long a connection limit has kept the listener from accepting connections, in ns.
     paused_ns: u64,
-    rates: [f64; 2],
+    accepted_per_second: f64,
+    closed_per_second: f64,
     /// When the listener's certificate expires, in seconds since 1970; none without TLS.
     certificate_expires_at: Option<i64>,
 }
 
 impl Rates {
+    /// All series of this module. It also advances the rates to the present.
     pub(super) fn families(&self, parts: &NodeParts) -> Vec<Family> {
-        let listeners = self.listeners(parts, parts.clock.monotonic());
+        let listeners = self.read_listeners(parts, parts.clock.monotonic());
         let sockets = |name: &str, help, is_counter, value: fn(&Listener) -> f64| {
-            let sample = |one: &Listener| {
-                let processor = ("networkProcessor", "0".to_owned());
-                Sample {
-                    labels: vec![("listener", one.name.clone()), processor],
-                    value: value(one),
-                }
-            };
+            let samples = listeners.iter().map(|listener| Sample {
+                labels: vec![
+                    ("listener", listener.name.clone()),
+                    ("networkProcessor", "0".to_owned()),
+                ],
+                value: value(listener),
+            });
             let name = format!("kafka_server_socket_server_metrics_{name}");
-            Family { name, help, is_counter, samples: listeners.iter().map(sample).collect() }
+            Family { name, help, is_counter, samples: samples.collect() }
         };
-        let of = |one: &Listener, value| Sample::of("listener", &one.name, value);
-        let expires = |one: &Listener| Some(of(one, one.certificate_expires_at? as f64));
-        let paused = |one: &Listener| of(one, one.paused_ns as f64);
+        let pauses = listeners
+            .iter()
+            .map(|listener| Sample::of("listener", &listener.name, listener.paused_ns as f64));
+        let expiries = listeners.iter().filter_map(|listener| {
+            Some(Sample::of("listener", &listener.name, listener.certificate_expires_at? as f64))
+        });
+
         let mut families = vec![
-            sockets("connection_count", "Open connections.", false, |one| one.count as f64),
-            sockets("connection_creation_total", "Connections accepted.", true, |one| {
-                one.accepted as f64
+            sockets("connection_count", "Open connections.", false, |listener| {
+                listener.count as f64
             }),
-            sockets("connection_close_total", "Connections closed.", true, |one| {
-                one.accepted.saturating_sub(one.count as u64) as f64
+            sockets("connection_creation_total", "Connections accepted.", true, |listener| {
+                listener.accepted as f64
             }),
-            sockets("connection_creation_rate", "Connections accepted per second.", false, |one| {
-                one.rates[0]
+            sockets("connection_close_total", "Connections closed.", true, |listener| {
+                listener.accepted.saturating_sub(listener.count as u64) as f64
             }),
-            sockets("connection_close_rate", "Connections closed per second.", false, |one| {
-                one.rates[1]
+            sockets(
+                "connection_creation_rate",
+                "Connections accepted per second.",
+                false,
+                |listener| listener.accepted_per_second,
+            ),
+            sockets("connection_close_rate", "Connections closed per second.", false, |listener| {
+                listener.closed_per_second
             }),
             Family::counters(
                 "kafka_network_acceptor_acceptorblockedpercent",
                 "How long a limit has kept a listener from accepting connections, in ns.",
-                listeners.iter().map(paused),
+                pauses,
             ),
             Family::gauges(
                 "vltava_tls_certificate_expiry_timestamp_seconds",
                 "When a listener's certificate expires, in seconds since 1970.",
-                listeners.iter().filter_map(expires),
+                expiries,
             ),
             Family::gauge(
                 "kafka_network_requestchannel_requestqueuesize",
@@ -77,16 +90,21 @@ impl Rates {
         families
     }
 
-    fn listeners(&self, parts: &NodeParts, now: Millis) -> Vec<Listener> {
-        let (mut rates, bound) = (self.0.lock(), parts.bound.lock());
-        let read = |bound: &crate::binding::Bound| {
+    /// Reads the counters of each bound listener, and advances its rates to `now`.
+    fn read_listeners(&self, parts: &NodeParts, now: Millis) -> Vec<Listener> {
+        let mut rates = self.0.lock();
+        let bound_listeners = parts.bound.lock();
+
+        let mut listeners = Vec::with_capacity(bound_listeners.len());
+        for bound in bound_listeners.iter() {
             let name = bound.listener.name.clone();
             let count = parts.features.listeners.limits.count_of(&name);
             let totals = parts.features.listeners.limits.totals_of(&name);
             let closed = totals.accepted.saturating_sub(count as u64);
             let [accepting, closing] = rates.entry(name.clone()).or_default();
-            Listener {
-                rates: [accepting.of(totals.accepted, now), closing.of(closed, now)],
+            listeners.push(Listener {
+                accepted_per_second: accepting.of(totals.accepted, now),
+                closed_per_second: closing.of(closed, now),
                 name,
                 count,
                 accepted: totals.accepted,
@@ -97,9 +115,9 @@ impl Rates {
                     .tls
                     .as_ref()
                     .and_then(|tls| tls.expires_at()),
-            }
-        };
-        bound.iter().map(read).collect()
+            });
+        }
+        listeners
     }
 }
 
@@ -149,6 +167,7 @@ fn share_sessions(parts: &NodeParts) -> [Family; 3] {
     ]
 }
 
+/// The memory that the responses to long requests hold until they are sent.
 fn response_memory(parts: &NodeParts) -> [Family; 3] {
     let long = &parts.context.long;
     [

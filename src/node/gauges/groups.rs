@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::lags::{Group, Lag, NoLag, Position};
-use super::{by, flag};
+use super::{flag, samples_by};
 use vltava_groups::request::Surveyed;
 use vltava_metrics::{Column, Family, Page, Sample, Table};
 
@@ -74,62 +74,104 @@ const INCOMPLETE: &[Column] = &[(
     "1 when partitions are missing in the group's lag, because their brokers do not answer.",
 )];
 
-/// All series of the groups of `cluster`.
+/// All series of `groups`. `cluster` is the id of the cluster, and `lag_of` finds the lag of each
+/// position.
 pub(super) fn page(
     groups: &[Group],
     cluster: &str,
     lag_of: impl FnMut(&Position) -> Result<Lag, NoLag>,
 ) -> Page {
     let mut progress = Progress::new(cluster, lag_of);
-    groups.iter().for_each(|group| progress.add(group));
-    let groups = || groups.iter().map(|group| &group.surveyed);
-    let members =
-        by("consumergroup", groups().map(|group| (&group.group_id, group.members as f64)));
+    for group in groups {
+        progress.add(group);
+    }
+
+    let surveyed = || groups.iter().map(|group| &group.surveyed);
+    let members = samples_by(
+        "consumergroup",
+        surveyed().map(|group| (&group.group_id, group.members as f64)),
+    );
+    let offset_count: usize = surveyed().map(|group| group.offsets.len()).sum();
+
     let mut families = vec![Family::gauges("kafka_consumergroup_members", "Members.", members)];
-    let count = |name: &str, help, value: usize| {
-        let name = format!("kafka_coordinator_group_groupmetadatamanager_{name}");
-        Family::gauge(&name, help, value as f64)
-    };
-    let committed: usize = groups().map(|group| group.offsets.len()).sum();
-    families.push(count("numoffsets", "Committed offsets.", committed));
-    let of = |protocol: &'static str| groups().filter(move |one| one.protocol == protocol);
-    families.push(count("numgroups", "Classic groups.", of("classic").count()));
-    families.extend(STATES.map(|(state, name)| {
-        let in_state = of("classic").filter(|group| group.state == state).count();
-        count(
-            &format!("numgroups{name}"),
-            "Classic groups in the state that ends the metric's name.",
-            in_state,
-        )
-    }));
-    let sample = |label, value: &str, count: usize| Sample::of(label, value, count as f64);
-    let named = |name: &str, help, samples| {
-        Family::gauges(&format!("kafka_server_group_coordinator_metrics_{name}"), help, samples)
-    };
-    let by_protocol = PROTOCOLS.map(|name| sample("protocol", name, of(name).count()));
-    families.push(named("group_count", "Groups by their protocol.", by_protocol.into()));
-    let offsets = Sample::plain(committed as f64);
-    families.push(named("offset_count", "Committed offsets.", vec![offsets]));
-    let by_state = |protocol, states: &[&str]| {
-        let sample = |state: &&str| {
-            let in_state = |group: &&Surveyed| group.state.eq_ignore_ascii_case(state);
-            sample("state", state, of(protocol).filter(in_state).count())
-        };
-        states.iter().map(sample).collect()
-    };
-    let states = STATES.map(|(_, state)| state);
-    let help = "Classic groups by their state.";
-    families.push(named("classic_group_count", help, by_state("classic", &states)));
-    let help = "Groups of the consumer protocol by their state.";
-    families.push(named("consumer_group_count", help, by_state("consumer", &CONSUMER_STATES)));
-    let help = "Share groups by their state.";
-    families.push(named("share_group_count", help, by_state("share", &SHARE_STATES)));
-    let help = "Streams groups by their state.";
-    families.push(named("streams_group_count", help, by_state("streams", &STREAMS_STATES)));
+    families.extend(metadata_manager_families(groups, offset_count));
+    families.extend(coordinator_families(groups, offset_count));
     Page { families, tables: progress.tables.into() }
 }
 
-/// The progress of groups: by partition, summed up by topic, and the largest lag.
+fn with_protocol<'a>(groups: &'a [Group], protocol: &'a str) -> impl Iterator<Item = &'a Surveyed> {
+    groups.iter().map(|group| &group.surveyed).filter(move |group| group.protocol == protocol)
+}
+
+/// The counts of offsets and classic groups, under the names of Kafka's `GroupMetadataManager`.
+fn metadata_manager_families(groups: &[Group], offset_count: usize) -> Vec<Family> {
+    let gauge = |name: &str, help, value: usize| {
+        let name = format!("kafka_coordinator_group_groupmetadatamanager_{name}");
+        Family::gauge(&name, help, value as f64)
+    };
+
+    let mut families = vec![
+        gauge("numoffsets", "Committed offsets.", offset_count),
+        gauge("numgroups", "Classic groups.", with_protocol(groups, "classic").count()),
+    ];
+    for (state, name) in STATES {
+        let in_state =
+            with_protocol(groups, "classic").filter(|group| group.state == state).count();
+        let help = "Classic groups in the state that ends the metric's name.";
+        families.push(gauge(&format!("numgroups{name}"), help, in_state));
+    }
+    families
+}
+
+/// The counts of offsets, and of groups by protocol and state, under the names of Kafka's group
+/// coordinator.
+fn coordinator_families(groups: &[Group], offset_count: usize) -> [Family; 6] {
+    let gauges = |name: &str, help, samples: Vec<Sample>| {
+        Family::gauges(&format!("kafka_server_group_coordinator_metrics_{name}"), help, samples)
+    };
+    let by_protocol = PROTOCOLS
+        .map(|name| Sample::of("protocol", name, with_protocol(groups, name).count() as f64));
+    let classic_states = STATES.map(|(_, state)| state);
+
+    [
+        gauges("group_count", "Groups by their protocol.", by_protocol.into()),
+        gauges("offset_count", "Committed offsets.", vec![Sample::plain(offset_count as f64)]),
+        gauges(
+            "classic_group_count",
+            "Classic groups by their state.",
+            count_by_state(groups, "classic", &classic_states),
+        ),
+        gauges(
+            "consumer_group_count",
+            "Groups of the consumer protocol by their state.",
+            count_by_state(groups, "consumer", &CONSUMER_STATES),
+        ),
+        gauges(
+            "share_group_count",
+            "Share groups by their state.",
+            count_by_state(groups, "share", &SHARE_STATES),
+        ),
+        gauges(
+            "streams_group_count",
+            "Streams groups by their state.",
+            count_by_state(groups, "streams", &STREAMS_STATES),
+        ),
+    ]
+}
+
+/// A sample for each of `states`, with the number of groups of `protocol` in that state.
+fn count_by_state(groups: &[Group], protocol: &str, states: &[&str]) -> Vec<Sample> {
+    states
+        .iter()
+        .map(|state| {
+            let in_state = with_protocol(groups, protocol)
+                .filter(|group| group.state.eq_ignore_ascii_case(state));
+            Sample::of("state", state, in_state.count() as f64)
+        })
+        .collect()
+}
+
+/// The tables of the groups' progress: by partition, summed up by topic, and the largest lag.
 struct Progress<'a, F> {
     cluster: &'a str,
     lag_of: F,
@@ -143,45 +185,50 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
         Self { cluster, lag_of, tables }
     }
 
+    /// Adds the rows of `group` to all tables.
     fn add(&mut self, group: &Group) {
         let cluster = &self.cluster;
         let id = &group.surveyed.group_id;
         let [partitions, lag_exporter, burrow, topics, kminion, worst, incomplete] =
             &mut self.tables;
+
+        // For each topic, the sum of the offsets, and the sum of the lags that are known.
         let mut sums: BTreeMap<Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
-        let mut most = None::<f64>;
-        let mut oldest = None::<f64>;
+        let mut max_records = None::<f64>;
+        let mut max_seconds = None::<f64>;
         let mut is_incomplete = group.shared.is_none();
         for position in group.positions() {
             let lag = (self.lag_of)(&position);
             is_incomplete |= lag == Err(NoLag::UnknownEnd);
-            let (Position { topic, partition, offset, .. }, lag) = (&position, lag.ok());
+            let lag = lag.ok();
             let records = lag.map(|lag| lag.records as f64);
             let ms = lag.and_then(|lag| lag.ms).map(|ms| ms as f64);
-            let offset = *offset as f64;
             let seconds = ms.map(|ms| ms / 1e3);
-            let of: [(&str, &dyn Display); 2] = [("topic", topic), ("partition", partition)];
-            partitions.add(&[("consumergroup", id), of[0], of[1]], [Some(offset), records, ms]);
+            let offset = position.offset as f64;
+
+            let topic: (&str, &dyn Display) = ("topic", &position.topic);
+            let partition: (&str, &dyn Display) = ("partition", &position.partition);
+            partitions.add(&[("consumergroup", id), topic, partition], [Some(offset), records, ms]);
             lag_exporter.add(
-                &[("cluster_name", cluster), ("group", id), of[0], of[1]],
+                &[("cluster_name", cluster), ("group", id), topic, partition],
                 [Some(offset), records, seconds],
             );
-            burrow.add(&[("cluster", cluster), ("group", id), of[0], of[1]], [Some(offset)]);
-            let sum = sums.entry(topic.clone()).or_default();
-            sum.0 += offset;
+            burrow.add(&[("cluster", cluster), ("group", id), topic, partition], [Some(offset)]);
+
+            let (offset_sum, lag_sum) = sums.entry(position.topic.clone()).or_default();
+            *offset_sum += offset;
             if let Some(records) = records {
-                *sum.1.get_or_insert(0.0) += records;
+                *lag_sum.get_or_insert(0.0) += records;
             }
-            most = most.into_iter().chain(records).reduce(f64::max);
-            oldest = oldest.into_iter().chain(seconds).reduce(f64::max);
+            max_records = max_records.into_iter().chain(records).reduce(f64::max);
+            max_seconds = max_seconds.into_iter().chain(seconds).reduce(f64::max);
         }
-        for (topic, (offset, lag)) in &sums {
-            let offset = *offset;
-            let lag = *lag;
-            topics.add(&[("consumergroup", id), ("topic", topic)], [Some(offset), lag]);
-            kminion.add(&[("group_id", id), ("topic_name", topic)], [Some(offset), lag]);
+
+        for (topic, &(offset_sum, lag_sum)) in &sums {
+            topics.add(&[("consumergroup", id), ("topic", topic)], [Some(offset_sum), lag_sum]);
+            kminion.add(&[("group_id", id), ("topic_name", topic)], [Some(offset_sum), lag_sum]);
         }
-        worst.add(&[("cluster_name", cluster), ("group", id)], [most, oldest]);
+        worst.add(&[("cluster_name", cluster), ("group", id)], [max_records, max_seconds]);
         incomplete.add(&[("consumergroup", id)], [Some(flag(is_incomplete))]);
     }
 }

@@ -4,10 +4,12 @@ use crate::parts::NodeParts;
 use vltava_metrics::Family;
 use vltava_protocol::healer::Kind;
 
+/// The healer's series, from its latest status. Only controllers have them.
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     if !parts.config.is_controller() {
         return Vec::new();
     }
+
     let status = parts.context.healer.status.lock().clone().unwrap_or_default();
     let count = |kind: Kind| status.lines.iter().filter(|line| line.kind == kind).count() as f64;
     vec![

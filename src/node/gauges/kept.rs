@@ -1,4 +1,5 @@
-//! The records that a broker keeps outside of its logs, may have lost, or has otherwise than other brokers.
+//! The series of records that a broker keeps outside of its logs, that it may have lost, or that
+//! differ between replicas.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +7,24 @@ use crate::parts::NodeParts;
 use vltava_log::kept::Kind;
 use vltava_metrics::{Family, Sample};
 
+/// The series of this module. Only brokers have them.
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     if !parts.config.is_broker() {
         return Vec::new();
     }
-    let all = parts.logs.kept();
-    let sample = |kind: Kind| {
-        let bytes: u64 = all.iter().filter(|one| one.kind == kind).map(|one| one.bytes).sum();
+
+    let set_aside = parts.logs.kept();
+    let bytes_of_kind = |kind: Kind| {
+        let bytes: u64 =
+            set_aside.iter().filter(|kept| kept.kind == kind).map(|kept| kept.bytes).sum();
         Sample::of("kind", kind.name(), bytes as f64)
     };
     let comparer = parts.context.comparer.iter();
-    let counts = comparer.clone().flat_map(|it| it.counts());
+    let counts = comparer.clone().flat_map(|comparer| comparer.counts());
     let awaited = parts.table.awaited_by_compaction();
+    // A partition may wait for several replicas, and counts once.
     let waiting = BTreeSet::from_iter(awaited.values().flatten()).len();
+
     vec![
         Family::gauge(
             "vltava_journal_losses",
@@ -28,7 +34,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         Family::gauge(
             "vltava_replica_differences",
             "Partitions in which this broker has found that replicas in sync have different records.",
-            comparer.map(|it| it.findings().len()).sum::<usize>() as f64,
+            comparer.map(|comparer| comparer.findings().len()).sum::<usize>() as f64,
         ),
         Family::counters(
             "vltava_replica_comparisons_total",
@@ -43,7 +49,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         Family::gauges(
             "vltava_log_set_aside_bytes",
             "Records that are kept outside of the logs: cut though perhaps committed (aside), cut after a clean change of leader (tail), behind a damaged batch (damaged), in a log that no replica uses (stray), or deleted, while vltava undo can bring them back (undo).",
-            [Kind::Aside, Kind::Tail, Kind::Damaged, Kind::Stray, Kind::Undo].map(sample),
+            [Kind::Aside, Kind::Tail, Kind::Damaged, Kind::Stray, Kind::Undo].map(bytes_of_kind),
         ),
     ]
 }

@@ -1,4 +1,5 @@
-//! How long messages wait in the mailboxes of the node's single actors, measured by one message at each scrape.
+//! How long messages wait in the mailboxes of the actors of which a node has only one. Each scrape
+//! measures it with a probe message.
 //!
 //! An actor that is stuck or overloaded delays all its callers. The shards of coordinators count their waiting requests
 //! themselves (`event_queue_size`).
@@ -41,10 +42,12 @@ macro_rules! answer_pings {
 
 answer_pings!(Controller, FetcherManager, InSync, LifecycleActor, PartitionManager, QuorumActor);
 
-type Waited = Pin<Box<dyn Future<Output = Option<Duration>>>>;
+/// How long a probe has waited for its actor, or `None` if the actor is down or not in this node.
+type Probe = Pin<Box<dyn Future<Output = Option<Duration>>>>;
 
-/// How long a message waits for the actor now; none if the actor is down, or not in this node.
-fn wait<A>(actor: &Handle<A>, until: Instant) -> Waited
+/// Sends a probe to `actor` at once. The returned future waits for the answer, but not beyond
+/// `until`.
+fn send_probe<A>(actor: &Handle<A>, until: Instant) -> Probe
 where
     A: Actor + Handler<Ping>,
     A::Context: ToEnvelope<A, Ping>,
@@ -60,17 +63,19 @@ where
     })
 }
 
+/// Registers the collector that probes the mailboxes.
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let parts = Arc::downgrade(parts);
     metrics.on_scrape_ask(move || {
         let parts = parts.upgrade();
         Box::pin(async move {
             let mut samples = Vec::new();
-            for (actor, waited) in parts.iter().flat_map(|parts| waits(parts)) {
-                let labels = vec![("actor", actor.to_owned())];
-                samples
-                    .extend(waited.await.map(|wait| Sample { labels, value: wait.as_secs_f64() }));
+            for (actor, probe) in parts.iter().flat_map(|parts| send_probes(parts)) {
+                if let Some(wait) = probe.await {
+                    samples.push(Sample::of("actor", actor, wait.as_secs_f64()));
+                }
             }
+
             let help =
                 "How long a probe message waited for an actor at this scrape, at most a second.";
             let family = Family::gauges("vltava_actor_mailbox_wait_seconds", help, samples);
@@ -79,14 +84,15 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     });
 }
 
-fn waits(parts: &NodeParts) -> [(&'static str, Waited); 6] {
+/// Sends all probes before any is awaited, so that they wait side by side.
+fn send_probes(parts: &NodeParts) -> [(&'static str, Probe); 6] {
     let until = Instant::now() + WAIT_MAX;
     [
-        ("controller", wait(&parts.features.controller.actor, until)),
-        ("fetchers", wait(&parts.features.replicas.fetchers, until)),
-        ("in-sync", wait(&parts.context.in_sync, until)),
-        ("lifecycle", wait(&parts.features.broker.lifecycle, until)),
-        ("partitions", wait(&parts.features.replicas.manager, until)),
-        ("quorum", wait(parts.quorum.actor(), until)),
+        ("controller", send_probe(&parts.features.controller.actor, until)),
+        ("fetchers", send_probe(&parts.features.replicas.fetchers, until)),
+        ("in-sync", send_probe(&parts.context.in_sync, until)),
+        ("lifecycle", send_probe(&parts.features.broker.lifecycle, until)),
+        ("partitions", send_probe(&parts.features.replicas.manager, until)),
+        ("quorum", send_probe(parts.quorum.actor(), until)),
     ]
 }

@@ -11,10 +11,12 @@ use vltava_metadata::features::{self, METADATA_VERSION};
 use vltava_metrics::{Family, Sample};
 use vltava_protocol::types::NONE;
 
+/// The series of applied metadata, feature levels, the active controller and the latest snapshot.
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     let image = parts.image.load();
     let mut families = progress(parts, &image);
     families.extend(levels(&image));
+
     let controller = parts.quorum.leader_and_epoch().leader_id.unwrap_or(NONE);
     let (bytes, age_ms) = parts.quorum.metrics().snapshot(parts.clock.monotonic());
     families.extend([
@@ -68,29 +70,31 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
             flag(has_voters && parts.quorum.kraft_version() > 0),
         ),
     ];
+
     let mut families = Vec::new();
-    for (of_broker, of_controller, help, value) in rows {
-        let name = format!("kafka_server_brokermetadatametrics_{of_broker}");
+    for (broker_name, controller_name, help, value) in rows {
+        let name = format!("kafka_server_brokermetadatametrics_{broker_name}");
         families.push(Family::gauge(&name, help, value));
         if parts.config.is_controller() {
-            let name = format!("kafka_controller_kafkacontroller_{of_controller}");
+            let name = format!("kafka_controller_kafkacontroller_{controller_name}");
             families.push(Family::gauge(&name, help, value));
         }
     }
     families
 }
 
+/// The levels of features that the cluster has finalized, and the range that this build supports.
 fn levels(image: &Image) -> [Family; 4] {
     let sample =
         |label: &'static str, name: String, level: i16| Sample::of(label, name, f64::from(level));
     let finalized =
         image.features.iter().map(|(name, level)| sample("featureName", camel_case(name), level));
     let supported = |level: fn(VersionRange) -> i16| -> Vec<Sample> {
-        let supported = features::supported();
-        supported
+        features::supported()
             .map(|(name, range)| sample("feature_name", name.replace('.', "-"), level(range)))
             .collect()
     };
+
     [
         Family::gauge(
             "kafka_server_metadataloader_currentmetadataversion",

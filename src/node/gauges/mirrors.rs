@@ -30,45 +30,51 @@ const SYNC_FAILURES: &[Column] = &[(
     "Sync rounds of a mirror link in which a part has failed.",
 )];
 
-/// The series of the mirrored partitions that this broker leads; none without mirrors.
+/// The series of the mirrored partitions that this broker leads, and of failed sync rounds. The
+/// page is empty without mirrors.
 pub(super) fn page(context: &Context) -> Page {
     let mut lags = Table::new(COLUMNS);
-    let mut bytes = Table::of_counters(COUNTERS);
+    let mut counters = Table::of_counters(COUNTERS);
+    // The number of partitions for each link and state.
     let mut states: BTreeMap<(String, &str), u32> = BTreeMap::new();
-    for one in described(context) {
-        let link = &one.mirror.link;
-        let topic = &one.topic;
-        let phase = one.mirror.phase;
-        for status in one.partitions.iter().filter(|status| status.leader.is_some()) {
+    for mirrored in described(context) {
+        let link = &mirrored.mirror.link;
+        let topic = &mirrored.topic;
+        let phase = mirrored.mirror.phase;
+        for status in mirrored.partitions.iter().filter(|status| status.leader.is_some()) {
             *states.entry((link.clone(), status.state(phase).name())).or_default() += 1;
-            if phase != Phase::Stopped {
-                let number = status.partition;
-                let labels = labels(&[("mirror", link), ("topic", topic), ("partition", &number)]);
-                let seconds = status.lag_ms.map(|ms| ms as f64 / 1_000.0);
-                lags.add_text(&[&labels], [status.lag().map(|lag| lag as f64), seconds]);
-                bytes.add_text(
-                    &[&labels],
-                    [status.bytes as f64, status.cut as f64, status.missed as f64].map(Some),
-                );
+            if phase == Phase::Stopped {
+                continue;
             }
+
+            let labels =
+                labels(&[("mirror", link), ("topic", topic), ("partition", &status.partition)]);
+            let seconds = status.lag_ms.map(|ms| ms as f64 / 1_000.0);
+            lags.add_text(&[&labels], [status.lag().map(|lag| lag as f64), seconds]);
+            counters.add_text(
+                &[&labels],
+                [status.bytes as f64, status.cut as f64, status.missed as f64].map(Some),
+            );
         }
     }
-    let (failures, mut link_sync) =
-        (Mirrors::of(context).sync_failures(), Table::of_counters(SYNC_FAILURES));
+
+    let failures = Mirrors::of(context).sync_failures();
+    let mut sync_failures = Table::of_counters(SYNC_FAILURES);
     for (link, part, count) in &failures {
         let labels = labels(&[("mirror", link), ("part", part)]);
-        link_sync.add_text(&[&labels], [Some(*count as f64)]);
+        sync_failures.add_text(&[&labels], [Some(*count as f64)]);
     }
-    let mut tables = if failures.is_empty() { Vec::new() } else { vec![link_sync] };
+    let mut tables = if failures.is_empty() { Vec::new() } else { vec![sync_failures] };
     if states.is_empty() {
         return Page { families: Vec::new(), tables };
     }
-    let sample = |((link, state), count): ((String, &str), u32)| Sample {
+
+    let samples = states.into_iter().map(|((link, state), count)| Sample {
         labels: vec![("mirror", link), ("state", state.to_owned())],
         value: f64::from(count),
-    };
-    let help = "Mirrored partitions by state.";
-    let family = Family::gauges("vltava_mirror_partitions", help, states.into_iter().map(sample));
-    tables.extend([lags, bytes]);
+    });
+    let family =
+        Family::gauges("vltava_mirror_partitions", "Mirrored partitions by state.", samples);
+    tables.extend([lags, counters]);
     Page { families: vec![family], tables }
 }

@@ -1,4 +1,5 @@
-//! Gauges of the present state, read at each scrape, under the names of Kafka's dashboards. Counts no events.
+//! Gauges of the node's present state, under the names that Kafka's dashboards use. They are read
+//! at each scrape; no events are counted here.
 //!
 //! Everything here runs on a thread that may block, except for the requests to actors.
 
@@ -52,15 +53,18 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
         let clock = parts.clock.clone();
         metrics.on_scrape(move || telemetry.families(clock.monotonic()));
     }
+
     metrics.on_scrape(reading(parts, |parts| {
         parts.features.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
     }));
+
     let replica_list = Mutex::default();
     let connections = connections::Rates::default();
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
     metrics.on_scrape(reading(parts, move |parts| partitions(parts, &replica_list)));
     metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
+
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, crate::survey::families));
     metrics.on_scrape(reading(parts, crate::conditions::families));
@@ -74,7 +78,8 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics
         .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));
     metrics.on_scrape(reading(parts, |parts| mirrors::page(&parts.context)));
-    coordinators(metrics, parts);
+
+    install_coordinators(metrics, parts);
     mailboxes::install(metrics, parts);
 }
 
@@ -87,23 +92,25 @@ fn reading<P: Default, F: Fn(&NodeParts) -> P>(
     move || parts.upgrade().map(|parts| read(&parts)).unwrap_or_default()
 }
 
-/// Series of the partitions here, and of the cluster as its metadata has it.
+/// The series of this node's replicas, and those of the cluster that come from the metadata.
 fn partitions(parts: &NodeParts, replica_list: &Mutex<replica_list::ReplicaList>) -> Page {
     let node_id = parts.config.node_id();
     let image = parts.image.load_full();
     let mut replica_list = replica_list.lock();
     replica_list.update(&parts.table, &image.topics);
-    let here = replicas::Here::read(&replica_list, &parts.logs, &parts.clock);
+    let local = replicas::LocalReplicas::read(&replica_list, &parts.logs, &parts.clock);
+
     let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
     // Only brokers expose the replica series: dashboards count the nodes that have them as brokers.
     let mut page = if parts.config.is_broker() {
-        here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS)
+        local.page(node_id, parts.clock.now() - timeout_ms - LATE_MS)
     } else {
         Page::default()
     };
+
     let reporter = cluster::Reporter::new(&image, &parts.quorum, node_id);
-    page.extend(cluster::topics(&here, &image, reporter));
-    page.extend(exporters::topics(&here, parts, &image, reporter));
+    page.extend(cluster::topics(&local, &image, reporter));
+    page.extend(exporters::topics(&local, parts, &image, reporter));
     if parts.config.is_controller() {
         page.families.extend(cluster::controller(&image, &parts.quorum, node_id));
         page.families.extend(cluster::elections(&parts.context.metrics));
@@ -143,8 +150,9 @@ fn restarts(status: &StatusTree) -> Family {
     Family::counters("vltava_actor_restarts_total", help, samples)
 }
 
-/// Series of the coordinators, which come from the actors of their shards.
-fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
+/// Registers the collectors of the group, transaction and share coordinators. The series of
+/// transactions and groups come from asking the actors of all shards.
+fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let groups = parts.context.groups.metrics().clone();
     let transactions = parts.context.transactions.metrics().clone();
     let share_state = parts.context.share_coordinator.shards.metrics().clone();
@@ -152,12 +160,13 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let table = parts.table.clone();
     metrics.on_scrape(move || {
         let now = clock.monotonic();
-        share_state.keep_pruned(|at| table.find(at).is_some_and(|replica| replica.leads()));
+        share_state.keep_pruned(|name| table.find(name).is_some_and(|replica| replica.leads()));
         let mut families = groups.families("group_coordinator_metrics", now);
         families.extend(transactions.families("transaction_coordinator_metrics", now));
         families.extend(share_state.families("share_coordinator_metrics", now));
         families
     });
+
     let shards = parts.context.transactions.clone();
     metrics.on_scrape_ask(move || {
         let shards = shards.clone();
@@ -173,6 +182,7 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
             Box::new(move || transactions::families(&surveyed).into()) as Found
         })
     });
+
     let shards = parts.context.groups.clone();
     let lags = lags::Lags::new(parts);
     let parts = Arc::downgrade(parts);
@@ -187,7 +197,7 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
                 _ => None,
             });
             match parts.upgrade() {
-                Some(parts) => lags.find(parts, surveyed.flatten().collect()).await,
+                Some(parts) => lags.collect(parts, surveyed.flatten().collect()).await,
                 None => Box::new(Page::default) as Found,
             }
         })
@@ -200,25 +210,28 @@ fn committed_end(replica: &Replica, logs: &LogManager) -> Option<Offset> {
     open.or_else(|| logs.high_watermark_at_rest(replica.log_dir(), &replica.name))
 }
 
-fn flag(is: bool) -> f64 {
-    f64::from(u8::from(is))
+/// The value of a gauge that stands for a boolean: 1 or 0.
+fn flag(is_set: bool) -> f64 {
+    f64::from(u8::from(is_set))
 }
 
-/// One sample for each key.
-fn by<'a>(label: &'static str, values: impl Iterator<Item = (&'a Arc<str>, f64)>) -> Vec<Sample> {
+/// Makes a sample for each key and value, with the key as the value of `label`.
+fn samples_by<'a>(
+    label: &'static str,
+    values: impl Iterator<Item = (&'a Arc<str>, f64)>,
+) -> Vec<Sample> {
     values.map(|(key, value)| Sample::of(label, key, value)).collect()
 }
 
+/// The series of the partitions in which readers of masked fields wait for a schema.
 fn masked_waits(parts: &NodeParts) -> Vec<Family> {
-    let samples = parts.context.schemas.waits.lasting().into_iter().map(|(at, wait)| {
-        let labels = vec![("topic", at.topic), ("partition", at.partition.to_string())];
+    let samples = parts.context.schemas.waits.lasting().into_iter().map(|(place, wait)| {
+        let labels = vec![("topic", place.topic), ("partition", place.partition.to_string())];
         Sample { labels, value: wait.offset as f64 }
     });
+    if !parts.config.is_broker() {
+        return Vec::new();
+    }
     let help = "The offset at which readers of masked fields wait for a schema; -1 if the broker cannot read the registry. Only such partitions have a sample.";
-    Vec::from_iter(
-        parts
-            .config
-            .is_broker()
-            .then(|| Family::gauges("vltava_masked_reader_waiting_offset", help, samples)),
-    )
+    vec![Family::gauges("vltava_masked_reader_waiting_offset", help, samples)]
 }

@@ -13,6 +13,7 @@ pub(super) fn families(logs: &LogManager, config: &Config) -> Vec<Family> {
     families
 }
 
+/// The memory, CPU time, threads, files and disk traffic of the process.
 fn process() -> Vec<Family> {
     let usage = system().usage();
     let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -20,6 +21,7 @@ fn process() -> Vec<Family> {
         value.map(|value| Family::gauge(name, help, value))
     };
     let cpu = |seconds| Family::counter("process_cpu_seconds_total", "CPU time used.", seconds);
+
     let families = [
         gauge("process_resident_memory_bytes", "Memory in use.", usage.resident_bytes),
         usage.cpu_seconds.map(cpu),
@@ -55,16 +57,20 @@ fn disks(logs: &LogManager) -> Vec<Family> {
     let labelled = |label: &'static str, path: &std::path::Path, value: f64| {
         Sample::of(label, path.display(), value)
     };
+
     let mut offline = Vec::new();
     let mut free = Vec::new();
     let mut total = Vec::new();
     let mut hung = Vec::new();
     let mut waits = Vec::new();
     for dir in logs.dirs() {
-        let (device, Waits { read, write, long }) = (dir.device(), dir.device().waits());
+        let device = dir.device();
+        let Waits { read, write, long } = device.waits();
         hung.push(labelled("log_dir", dir.path(), super::flag(device.health() != Health::Healthy)));
         waits.push(labelled("log_dir", dir.path(), read.max(write).max(long).as_secs_f64()));
         offline.push(labelled("logDirectory", dir.path(), super::flag(dir.is_offline())));
+
+        // A call to a disk that is stuck would hold up the scrape.
         if !device.is_stuck()
             && let Ok(disk) = rustix::fs::statvfs(dir.path())
         {
@@ -73,12 +79,13 @@ fn disks(logs: &LogManager) -> Vec<Family> {
             total.push(labelled("log_dir", dir.path(), bytes(disk.f_blocks)));
         }
     }
-    let count = offline.iter().map(|sample| sample.value).sum();
+
+    let offline_count = offline.iter().map(|sample| sample.value).sum();
     vec![
         Family::gauge(
             "kafka_log_logmanager_offlinelogdirectorycount",
             "Log directories that have failed.",
-            count,
+            offline_count,
         ),
         Family::gauges(
             "kafka_log_logmanager_logdirectoryoffline",
@@ -115,14 +122,18 @@ fn disks(logs: &LogManager) -> Vec<Family> {
 
 /// The log directories that take no new partitions (KIP-1066).
 fn cordoned(logs: &LogManager, config: &Config) -> [Family; 2] {
-    let own = config.log_dirs();
-    let paths = logs.dirs().iter().map(|dir| dir.path());
-    // A directory for the metadata log alone never takes partitions.
-    let paths = paths.filter(|path| own.iter().any(|one| one == path));
-    let sample = |path: &std::path::Path| {
-        Sample::of("logDirectory", path.display(), super::flag(config.is_cordoned(path)))
-    };
-    let samples: Vec<_> = paths.map(sample).collect();
+    let log_dirs = config.log_dirs();
+    let samples: Vec<_> = logs
+        .dirs()
+        .iter()
+        .map(|dir| dir.path())
+        // A directory for the metadata log alone never takes partitions.
+        .filter(|path| log_dirs.iter().any(|log_dir| log_dir == path))
+        .map(|path| {
+            Sample::of("logDirectory", path.display(), super::flag(config.is_cordoned(path)))
+        })
+        .collect();
+
     [
         Family::gauge(
             "kafka_log_logmanager_cordonedlogdirectorycount",

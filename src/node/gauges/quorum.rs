@@ -8,19 +8,21 @@ use vltava_protocol::types::{Millis, NONE};
 /// One quorum series: its name without the prefix, its help text, and its value.
 type Row = (&'static str, &'static str, f64);
 
+/// The series of the quorum: its leader, epoch and log, this node's role, and its traffic.
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     let quorum = &parts.quorum;
     let now = parts.clock.monotonic();
-    let known = quorum.leader_and_epoch();
+    let leadership = quorum.leader_and_epoch();
     let (end, end_epoch) = quorum.view().map_or((-1, -1), |view| {
         (view.log_end_offset(), view.latest_epoch().map_or(-1, |latest| latest.epoch))
     });
-    let leader = known.leader_id.unwrap_or(NONE);
+    let leader = leadership.leader_id.unwrap_or(NONE);
     let leads = leader == parts.config.node_id();
     let (appended, fetched) = quorum.metrics().record_rates(end, leads, now);
+
     let mut rows = vec![
         ("current_leader", "The node that leads the quorum, or -1.", f64::from(leader)),
-        ("current_epoch", "The epoch of the quorum.", f64::from(known.epoch)),
+        ("current_epoch", "The epoch of the quorum.", f64::from(leadership.epoch)),
         (
             "current_vote",
             "The node that this one has voted for in the epoch, or -1.",
@@ -45,8 +47,9 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
             fetched,
         ),
     ];
-    rows.extend(of_leader(quorum.metrics()));
+    rows.extend(leader_rows(quorum.metrics()));
     rows.extend(latencies(quorum.metrics(), now));
+
     let mut families = Vec::new();
     for prefix in ["kafka_server_raft_metrics", "kafka_server_raftmetrics"] {
         families.extend(
@@ -55,6 +58,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
             }),
         );
     }
+
     for (name, label) in [
         ("kafka_server_raft_metrics_current_state_info", "state"),
         ("kafka_server_raftmetrics_current_state", "current_state"),
@@ -63,12 +67,13 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         let samples = vec![Sample { labels, value: 1.0 }];
         families.push(Family::gauges(name, "The role of the node in the quorum.", samples));
     }
+
     families.extend(channel(parts));
     families
 }
 
 /// The series that only the leader reports, as in Kafka.
-fn of_leader(metrics: &QuorumMetrics) -> Vec<Row> {
+fn leader_rows(metrics: &QuorumMetrics) -> Vec<Row> {
     let Some(leading) = metrics.leading() else { return Vec::new() };
     vec![
         (
@@ -84,6 +89,7 @@ fn of_leader(metrics: &QuorumMetrics) -> Vec<Row> {
     ]
 }
 
+/// The durations of recent commits and elections, if there were any.
 fn latencies(metrics: &QuorumMetrics, now: Millis) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some((average, max)) = metrics.commit_ms(now) {
@@ -105,12 +111,12 @@ fn latencies(metrics: &QuorumMetrics, now: Millis) -> Vec<Row> {
 
 /// Requests of this node to other nodes of the quorum.
 fn channel(parts: &NodeParts) -> impl Iterator<Item = Family> {
-    let (all, _) = parts.features.quorum.traffic.counts();
+    let (totals, _) = parts.features.quorum.traffic.counts();
     let rows = [
-        ("request", "Requests to the quorum's nodes.", all.requests.count()),
-        ("response", "Responses from the quorum's nodes.", all.responses.count()),
-        ("outgoing_byte", "Bytes of requests to the quorum's nodes.", all.requests.total()),
-        ("incoming_byte", "Bytes of responses from the quorum's nodes.", all.responses.total()),
+        ("request", "Requests to the quorum's nodes.", totals.requests.count()),
+        ("response", "Responses from the quorum's nodes.", totals.responses.count()),
+        ("outgoing_byte", "Bytes of requests to the quorum's nodes.", totals.requests.total()),
+        ("incoming_byte", "Bytes of responses from the quorum's nodes.", totals.responses.total()),
     ];
     let prefixes = ["kafka_server_raftchannelmetrics", "kafka_server_raft_channel_metrics"];
     prefixes.into_iter().flat_map(move |prefix| {

@@ -18,24 +18,26 @@ use vltava_replicas::partition::table::PartitionTable;
 const READ_MS: Millis = 10;
 
 /// One replica, as the metadata has it.
-pub(super) struct Known {
+pub(super) struct ListedReplica {
     id: TopicIdPartition,
     /// A weak reference, so that a deleted replica and its files are freed before the next scrape.
     pub(super) replica: Weak<Replica>,
     /// The replica's topic and partition, formatted as labels, which many series share.
     pub(super) labels: String,
-    /// The length of the label for the topic.
+    /// The length of the topic's label, with which `labels` begins.
     topic_bytes: usize,
     pub(super) leader: NodeId,
     pub(super) is_led_as_preferred: bool,
+    /// The number of the partition's replicas.
     pub(super) replicas: usize,
+    /// The number of replicas in sync.
     pub(super) in_sync: usize,
     pub(super) is_reassigning: bool,
     /// Bytes of records while the log is closed, if they have been read.
     size_at_rest: Cell<Option<u64>>,
 }
 
-impl Known {
+impl ListedReplica {
     fn new(replica: &Arc<Replica>, state: &PartitionRegistration, size: Option<u64>) -> Self {
         let mut text = labels(&[("topic", &replica.name.topic)]);
         let topic_bytes = text.len();
@@ -71,7 +73,7 @@ pub(super) struct ReplicaList {
     topics: TopicsImage,
     /// The node's replica count when the list was built, including replicas that the metadata does not have.
     pub(super) count: usize,
-    pub(super) known: Vec<Known>,
+    pub(super) entries: Vec<ListedReplica>,
 }
 
 impl ReplicaList {
@@ -81,14 +83,16 @@ impl ReplicaList {
         if self.count == count && self.topics.is_same(topics) {
             return;
         }
+
+        // The sizes that were read from the disk are carried over.
         let sizes: HashMap<_, _> =
-            self.known.drain(..).map(|one| (one.id, one.size_at_rest.get())).collect();
+            self.entries.drain(..).map(|listed| (listed.id, listed.size_at_rest.get())).collect();
         for topic in topics.iter() {
             for (partition, state) in topic.partitions.iter() {
                 let id = TopicIdPartition { topic_id: topic.id, partition };
                 let Some(replica) = table.get(&id) else { continue };
                 let size = sizes.get(&id).copied().flatten();
-                self.known.push(Known::new(&replica, state, size));
+                self.entries.push(ListedReplica::new(&replica, state, size));
             }
         }
         self.topics = topics.clone();
@@ -100,6 +104,7 @@ impl ReplicaList {
 pub(super) struct Sizes<'a> {
     logs: &'a LogManager,
     clock: &'a Clock,
+    /// The monotonic time after which no more sizes are read.
     until: Millis,
 }
 
@@ -109,19 +114,19 @@ impl<'a> Sizes<'a> {
     }
 
     /// Bytes of records of a replica whose log is closed; none if there has been no time yet to read them.
-    pub(super) fn at_rest(&self, one: &Known, replica: &Replica) -> Option<u64> {
-        if one.size_at_rest.get().is_none()
+    pub(super) fn at_rest(&self, listed: &ListedReplica, replica: &Replica) -> Option<u64> {
+        if listed.size_at_rest.get().is_none()
             && self.clock.monotonic() < self.until
             && !replica.device().is_stuck()
         {
             let size = self.logs.size_at_rest(replica.log_dir(), &replica.name);
-            one.size_at_rest.set(size.ok());
+            listed.size_at_rest.set(size.ok());
         }
-        one.size_at_rest.get()
+        listed.size_at_rest.get()
     }
 
     /// Forgets the cached size, because the log is open and its size changes from now on.
-    pub(super) fn forget(&self, one: &Known) {
-        one.size_at_rest.set(None);
+    pub(super) fn forget(&self, listed: &ListedReplica) {
+        listed.size_at_rest.set(None);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::flag;
-use super::replica_list::{Known, ReplicaList, Sizes};
+use super::replica_list::{ListedReplica, ReplicaList, Sizes};
 use vltava_log::manager::LogManager;
 use vltava_log::view::PartitionView;
 use vltava_metrics::{Column, Family, Page, Sample, Table};
@@ -32,8 +32,8 @@ const SYNC: &[Column] = &[
 ];
 
 /// One replica at the time of a scrape.
-pub(super) struct One<'a> {
-    pub(super) known: &'a Known,
+pub(super) struct ScrapedReplica<'a> {
+    pub(super) listed: &'a ListedReplica,
     pub(super) replica: Arc<Replica>,
     /// The view of the log; none if the log is closed.
     pub(super) view: Option<Arc<PartitionView>>,
@@ -43,131 +43,171 @@ pub(super) struct One<'a> {
     pub(super) end: Option<Offset>,
 }
 
-/// The node's replicas at the time of a scrape, by topic and partition.
-pub(super) struct Here<'a> {
-    pub(super) all: Vec<One<'a>>,
+impl<'a> ScrapedReplica<'a> {
+    /// Reads the present state of a replica. Returns `None` if it has been deleted.
+    fn read(listed: &'a ListedReplica, logs: &LogManager, sizes: &Sizes<'_>) -> Option<Self> {
+        let replica = listed.replica.upgrade()?;
+        let view = replica.open_view();
+        let (size, end) = match &view {
+            Some(view) => {
+                sizes.forget(listed);
+                (Some(view.size()), Some(view.high_watermark()))
+            }
+            None => (
+                sizes.at_rest(listed, &replica),
+                logs.high_watermark_at_rest(replica.log_dir(), &replica.name),
+            ),
+        };
+        Some(Self { listed, replica, view, size, end })
+    }
+
+    /// The values for the columns of [`LOGS`].
+    fn log_values(&self) -> [Option<f64>; 6] {
+        let view = self.view.as_deref();
+        [
+            self.size.map(|size| size as f64),
+            view.map(|view| view.segments().len() as f64),
+            view.map(|view| view.log_start_offset() as f64),
+            view.map(|view| view.log_end_offset() as f64),
+            view.map(|view| (view.high_watermark() - view.last_stable_offset()) as f64),
+            self.size
+                .and_then(|size| percent_of(self.replica.settings().log.retention_bytes, size)),
+        ]
+    }
+
+    fn has_transaction_since_before(&self, time: Millis) -> bool {
+        let since = self.view.as_ref().and_then(|view| view.oldest_transaction());
+        since.is_some_and(|since| since < time)
+    }
+}
+
+/// How many of the partitions that this node leads are in each state.
+#[derive(Default)]
+struct LedCounts {
+    under_replicated: usize,
+    under_min_isr: usize,
+    at_min_isr: usize,
+    reassigning: usize,
+}
+
+/// The node's replicas at the time of a scrape.
+pub(super) struct LocalReplicas<'a> {
+    /// The replicas that the metadata has, by topic and partition.
+    pub(super) replicas: Vec<ScrapedReplica<'a>>,
     /// The number of replicas, including those that the metadata does not have.
     count: usize,
 }
 
-impl<'a> Here<'a> {
+impl<'a> LocalReplicas<'a> {
     pub(super) fn read(replica_list: &'a ReplicaList, logs: &LogManager, clock: &Clock) -> Self {
         let sizes = Sizes::new(logs, clock);
-        let read = |known: &'a Known| {
-            let replica = known.replica.upgrade()?;
-            let view = replica.open_view();
-            let (size, end) = match &view {
-                Some(view) => {
-                    sizes.forget(known);
-                    (Some(view.size()), Some(view.high_watermark()))
-                }
-                None => (
-                    sizes.at_rest(known, &replica),
-                    logs.high_watermark_at_rest(replica.log_dir(), &replica.name),
-                ),
-            };
-            Some(One { known, replica, view, size, end })
-        };
-        Self {
-            all: replica_list.known.iter().filter_map(read).collect(),
-            count: replica_list.count,
-        }
+        let replicas = replica_list
+            .entries
+            .iter()
+            .filter_map(|listed| ScrapedReplica::read(listed, logs, &sizes))
+            .collect();
+        Self { replicas, count: replica_list.count }
     }
 
     /// The replicas that lead their partitions.
-    pub(super) fn led(&self) -> impl Iterator<Item = &One<'a>> {
-        self.all.iter().filter(|one| one.replica.leads())
+    pub(super) fn led(&self) -> impl Iterator<Item = &ScrapedReplica<'a>> {
+        self.replicas.iter().filter(|scraped| scraped.replica.leads())
     }
 
     /// Kafka's replica series. A transaction is late if its producer has not written since `late_before`.
     pub(super) fn page(&self, node_id: NodeId, late_before: Millis) -> Page {
         let mut logs = Table::new(LOGS);
         let mut sync = Table::new(SYNC);
-        let mut sums = [0usize; 4];
-        for One { known, replica, view, size, .. } in &self.all {
-            let of_view =
-                |value: fn(&PartitionView) -> Offset| view.as_ref().map(|view| value(view) as f64);
-            let values = [
-                size.map(|size| size as f64),
-                view.as_ref().map(|view| view.segments().len() as f64),
-                of_view(PartitionView::log_start_offset),
-                of_view(PartitionView::log_end_offset),
-                of_view(|view| view.high_watermark() - view.last_stable_offset()),
-                size.and_then(|size| percent_of(replica.settings().log.retention_bytes, size)),
-            ];
-            logs.add_text(&[&known.labels], values);
-            if known.leader != node_id {
+        let mut led = LedCounts::default();
+        for scraped in &self.replicas {
+            let listed = scraped.listed;
+            logs.add_text(&[&listed.labels], scraped.log_values());
+            if listed.leader != node_id {
                 continue;
             }
-            let replicas = known.replicas;
-            let in_sync = known.in_sync;
+
             // Caps `min.insync.replicas` at the number of replicas, as the check of a produce request does.
-            let least = min_isr(replica).min(replicas);
-            let told =
-                [in_sync < replicas, in_sync < least, in_sync == least, known.is_reassigning];
-            sums.iter_mut().zip(told).for_each(|(sum, is)| *sum += usize::from(is));
-            let flags = [told[0], told[1], told[2]].map(|is| Some(flag(is)));
-            let [lacks, is_under, is_at] = flags;
-            let values = [Some(replicas as f64), Some(in_sync as f64), lacks, is_under, is_at];
-            sync.add_text(&[&known.labels], values);
+            let required = min_isr(&scraped.replica).min(listed.replicas);
+            let is_under_replicated = listed.in_sync < listed.replicas;
+            let is_under_min_isr = listed.in_sync < required;
+            let is_at_min_isr = listed.in_sync == required;
+            led.under_replicated += usize::from(is_under_replicated);
+            led.under_min_isr += usize::from(is_under_min_isr);
+            led.at_min_isr += usize::from(is_at_min_isr);
+            led.reassigning += usize::from(listed.is_reassigning);
+
+            let values = [
+                listed.replicas as f64,
+                listed.in_sync as f64,
+                flag(is_under_replicated),
+                flag(is_under_min_isr),
+                flag(is_at_min_isr),
+            ];
+            sync.add_text(&[&listed.labels], values.map(Some));
         }
-        Page { families: self.counts(sums, late_before), tables: vec![logs, sync] }
+        Page {
+            families: self.replica_manager_families(&led, late_before),
+            tables: vec![logs, sync],
+        }
+    }
+
+    /// The views of the logs that are open.
+    fn views(&self) -> impl Iterator<Item = &PartitionView> {
+        self.replicas.iter().filter_map(|scraped| scraped.view.as_deref())
     }
 
     /// The waiting fetches: the purgatory, in the words of Kafka.
-    fn waits(&self) -> Family {
-        let waiting = |one: &One<'_>| one.view.as_ref().map_or(0, |view| view.waiters().len());
-        let sample = Sample::of(
-            "delayedOperation",
-            "Fetch",
-            self.all.iter().map(waiting).sum::<usize>() as f64,
-        );
+    fn waiting_fetches(&self) -> Family {
+        let waiting: usize = self.views().map(|view| view.waiters().len()).sum();
         Family::gauges(
             "kafka_server_delayedoperationpurgatory_purgatorysize",
             "Partitions that fetches wait for, counted once for each fetch.",
-            vec![sample],
+            vec![Sample::of("delayedOperation", "Fetch", waiting as f64)],
         )
     }
 
-    fn counts(&self, sums: [usize; 4], late_before: Millis) -> Vec<Family> {
-        let count =
-            |met: fn(&Replica) -> bool| self.all.iter().filter(|one| met(&one.replica)).count();
-        let producers = |one: &One<'_>| one.view.as_ref().map_or(0, |view| view.producers());
-        let is_late = |one: &&One<'_>| {
-            let since = one.view.as_ref().and_then(|view| view.oldest_transaction());
-            since.is_some_and(|since| since < late_before)
-        };
+    /// The totals of the node under the names of Kafka's `ReplicaManager`, and the waiting fetches.
+    fn replica_manager_families(&self, led: &LedCounts, late_before: Millis) -> Vec<Family> {
+        let offline = self.replicas.iter().filter(|scraped| scraped.replica.is_offline());
+        let late = self.led().filter(|scraped| scraped.has_transaction_since_before(late_before));
         let rows = [
             ("partitioncount", "Replicas on this node.", self.count),
-            ("leadercount", "Partitions that this node leads.", count(Replica::leads)),
-            ("offlinereplicacount", "Replicas whose log has failed.", count(Replica::is_offline)),
+            ("leadercount", "Partitions that this node leads.", self.led().count()),
+            ("offlinereplicacount", "Replicas whose log has failed.", offline.count()),
             (
                 "underreplicatedpartitions",
                 "Partitions led here that lack replicas in sync.",
-                sums[0],
+                led.under_replicated,
             ),
             (
                 "underminisrpartitioncount",
                 "Partitions led here below min.insync.replicas.",
-                sums[1],
+                led.under_min_isr,
             ),
-            ("atminisrpartitioncount", "Partitions led here at min.insync.replicas.", sums[2]),
-            ("reassigningpartitions", "Partitions led here that are being moved.", sums[3]),
+            (
+                "atminisrpartitioncount",
+                "Partitions led here at min.insync.replicas.",
+                led.at_min_isr,
+            ),
+            ("reassigningpartitions", "Partitions led here that are being moved.", led.reassigning),
             (
                 "partitionswithlatetransactionscount",
                 "Partitions led here with a transaction that is open beyond every timeout.",
-                self.led().filter(is_late).count(),
+                late.count(),
             ),
             (
                 "produceridcount",
                 "Producers that the open logs know, each counted in every partition that it writes to.",
-                self.all.iter().map(producers).sum(),
+                self.views().map(|view| view.producers()).sum(),
             ),
         ];
-        let row = |(name, help, value): (&str, &'static str, usize)| {
-            Family::gauge(&format!("kafka_server_replicamanager_{name}"), help, value as f64)
-        };
-        rows.into_iter().map(row).chain([self.waits()]).collect()
+
+        rows.into_iter()
+            .map(|(name, help, value)| {
+                Family::gauge(&format!("kafka_server_replicamanager_{name}"), help, value as f64)
+            })
+            .chain([self.waiting_fetches()])
+            .collect()
     }
 }
 

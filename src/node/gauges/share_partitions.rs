@@ -23,9 +23,8 @@ pub(super) fn page(partitions: &SharePartitions) -> Page {
         let name = partition.name();
         let counts = partition.counts();
         let group = partition.group();
-        let topic = &name.topic;
-        let number = name.partition;
-        let labels = labels(&[("group", &group), ("topic", topic), ("partition", &number)]);
+        let labels =
+            labels(&[("group", &group), ("topic", &name.topic), ("partition", &name.partition)]);
         in_flight
             .add_text(&[&labels], [counts.records, counts.batches].map(|count| Some(count as f64)));
         timeouts.add_text(&[&labels], [Some(counts.lock_timeouts as f64)]);

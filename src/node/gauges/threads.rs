@@ -17,34 +17,42 @@ use vltava_protocol::types::Millis;
 struct Thread {
     /// The metrics of the thread's runtime, once the thread has published them.
     runtime: OnceLock<RuntimeMetrics>,
+    /// The ns per second in which the thread works.
     busy_ns: Rate,
+}
+
+impl Thread {
+    /// The share of recent time in which the thread was idle. `None` until it has published its
+    /// metrics.
+    fn idle_share(&self, now: Millis) -> Option<f64> {
+        let busy = self.runtime.get()?.worker_total_busy_duration(0);
+        let busy_ns = u64::try_from(busy.as_nanos()).unwrap_or(u64::MAX);
+        Some((1.0 - self.busy_ns.of(busy_ns, now) / 1e9).clamp(0.0, 1.0))
+    }
 }
 
 pub(super) struct Threads(Arc<[Thread]>);
 
 impl Threads {
+    /// Starts to measure `threads`, by asking each to publish the metrics of its runtime.
     pub(super) fn watch(threads: &[ArbiterHandle], clock: &Clock) -> Self {
         let watched: Arc<[Thread]> = threads.iter().map(|_| Thread::default()).collect();
-        for (at, thread) in threads.iter().enumerate() {
+        for (index, thread) in threads.iter().enumerate() {
             // Starts the measurement, so that the first scrape covers the time from now.
-            watched[at].busy_ns.of(0, clock.monotonic());
+            watched[index].busy_ns.of(0, clock.monotonic());
             let watched = watched.clone();
             // Ignores the result: `spawn_fn` fails only if the thread has ended, which leaves nothing to measure.
-            thread.spawn_fn(move || drop(watched[at].runtime.set(Handle::current().metrics())));
+            thread.spawn_fn(move || drop(watched[index].runtime.set(Handle::current().metrics())));
         }
         Self(watched)
     }
 
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
-        let idle = |thread: &Thread| {
-            let busy = thread.runtime.get()?.worker_total_busy_duration(0);
-            let busy_ns = u64::try_from(busy.as_nanos()).unwrap_or(u64::MAX);
-            Some((1.0 - thread.busy_ns.of(busy_ns, now) / 1e9).clamp(0.0, 1.0))
-        };
-        let idle: Vec<f64> = self.0.iter().filter_map(idle).collect();
+        let idle: Vec<f64> = self.0.iter().filter_map(|thread| thread.idle_share(now)).collect();
         if idle.is_empty() {
             return Vec::new();
         }
+
         let average = idle.iter().sum::<f64>() / idle.len() as f64;
         let help = "The idle share of the threads that serve connections and their requests.";
         let names = [

@@ -5,19 +5,17 @@ use vltava_transactions::state::Status;
 
 /// The series of transactions by state. `counts` has each shard's counts, indexed by state number.
 pub(super) fn families(counts: &[[usize; 6]]) -> Vec<Family> {
-    let sample = |(at, status): (usize, Status)| {
-        Sample::of(
-            "state",
-            status.name(),
-            counts.iter().map(|counts| counts[at]).sum::<usize>() as f64,
-        )
-    };
+    let by_state = Status::ALL.into_iter().enumerate().map(|(index, status)| {
+        let count: usize = counts.iter().map(|shard| shard[index]).sum();
+        Sample::of("state", status.name(), count as f64)
+    });
     let ids: usize = counts.iter().flatten().sum();
+
     vec![
         Family::gauges(
             "vltava_transaction_coordinator_transactions",
             "Transactional ids, by the state of their latest transaction.",
-            Status::ALL.into_iter().enumerate().map(sample),
+            by_state,
         ),
         Family::gauge(
             "kafka_server_transaction_coordinator_metrics_transactional_id_count",

@@ -1,4 +1,5 @@
-//! The file `.history` in the directory of the metadata log. Kafka and earlier releases ignore it.
+//! The file `.history`, which keeps the event history in the directory of the metadata log. Kafka
+//! and earlier releases ignore it.
 //!
 //! Each line is a CRC-32C in eight hexadecimal digits, a space, and a text. The first text is an
 //! [`Exchange`] without events, which names the cluster. Each other one is an event, or `end` after a clean stop. New
@@ -22,7 +23,8 @@ use vltava_runtime::logging::LogRateLimit;
 
 const NAME: &str = ".history";
 const END: &str = "end";
-/// The length of a file that must be written anew.
+/// The value of [`HistoryFile::len`] when nothing may be appended, and the file must be written
+/// anew.
 const OUTDATED: u64 = u64::MAX;
 
 static FAILED: LogRateLimit = LogRateLimit::new();
@@ -30,12 +32,17 @@ static FAILED: LogRateLimit = LogRateLimit::new();
 /// The state in which the last process has left the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
+    /// There is no history of this cluster that could be read.
     Absent,
+    /// The file is sound, and its last line is [`END`].
     Clean,
+    /// The file is sound, but does not end with [`END`].
     Unclean,
+    /// The file, or one of its lines, cannot be read.
     Damaged,
 }
 
+/// Loads and saves a node's history.
 #[derive(Clone)]
 pub(super) struct HistoryFile {
     history: Arc<History>,
@@ -43,11 +50,12 @@ pub(super) struct HistoryFile {
     dir: PathBuf,
     /// The length at which the file is written anew, without the events that were dropped.
     len_max: u64,
+    /// The present length of the file: 0 if there is none yet, or [`OUTDATED`].
     len: Arc<AtomicU64>,
 }
 
 impl HistoryFile {
-    pub(super) fn of(parts: &NodeParts) -> Self {
+    pub(super) fn new(parts: &NodeParts) -> Self {
         Self {
             history: parts.context.history.clone(),
             logs: parts.logs.clone(),
@@ -57,6 +65,7 @@ impl HistoryFile {
         }
     }
 
+    /// The log directory of the file, or `None` if it is offline.
     fn log_dir(&self) -> Option<&LogDir> {
         self.logs.dirs().get(self.logs.find_dir(&self.dir)?).filter(|dir| !dir.is_offline())
     }
@@ -68,6 +77,8 @@ impl HistoryFile {
         dir.device().run_to_end(move || this.read()).await.unwrap_or(Ending::Damaged)
     }
 
+    /// The blocking part of [`Self::load`]. It keeps a copy of a damaged file, which the next save
+    /// replaces.
     fn read(&self) -> Ending {
         let files = &**self.logs.files();
         let path = self.dir.join(NAME);
@@ -80,9 +91,11 @@ impl HistoryFile {
                 return Ending::Damaged;
             }
         };
+
         let ending = parse(&bytes, &self.history);
         let is_whole = matches!(ending, Ending::Clean | Ending::Unclean) && bytes.ends_with(b"\n");
         self.len.store(if is_whole { bytes.len() as u64 } else { OUTDATED }, Relaxed);
+
         if ending == Ending::Damaged
             && let Err(error) = files::spare_unreadable(files, &path, &bytes)
         {
@@ -91,13 +104,16 @@ impl HistoryFile {
         ending
     }
 
-    /// Writes the events that the file lacks. On a full disk they wait: its reserve is for the metadata.
+    /// Writes the events that the file lacks, and [`END`] if this is the last save of the process.
+    ///
+    /// On a full disk the events wait, because the disk's reserve is for the metadata.
     pub(super) async fn save(&self, is_last: bool) {
         let Some(dir) = self.log_dir().filter(|dir| !dir.room().was_full()) else { return };
         let unsaved = self.history.take_unsaved();
         if !is_last && unsaved.as_ref().is_some_and(Vec::is_empty) {
             return;
         }
+
         let this = self.clone();
         if let Ok(Err(error)) = dir.device().run_to_end(move || this.write(unsaved, is_last)).await
             && FAILED.passes()
@@ -106,10 +122,15 @@ impl HistoryFile {
         }
     }
 
+    /// Appends the `unsaved` events, or replaces the file with the whole history.
+    ///
+    /// It replaces the file if that is new, outdated or too long, or if `unsaved` is `None` because
+    /// there were too many events to remember.
     fn write(&self, unsaved: Option<Vec<Arc<str>>>, is_last: bool) -> io::Result<()> {
         let files = &**self.logs.files();
         let path = self.dir.join(NAME);
         let end = is_last.then(|| END.into());
+        // If the write fails, the file stays marked as outdated.
         let len = self.len.swap(OUTDATED, Relaxed);
         if let Some(unsaved) = unsaved
             && (1..self.len_max).contains(&len)
@@ -119,21 +140,29 @@ impl HistoryFile {
             self.len.store(len + text.len() as u64, Relaxed);
             return Ok(());
         }
-        let text = whole(&self.history) + &lines(end);
+
+        let text = whole_file(&self.history) + &lines(end);
         let durability = if len == 0 { Durability::None } else { Durability::Content };
-        files::replace(files, &path, text.as_bytes(), durability)
-            .inspect_err(|_| drop(files.remove(&path.with_extension("tmp"))))?;
+        if let Err(error) = files::replace(files, &path, text.as_bytes(), durability) {
+            let _ = files.remove(&path.with_extension("tmp"));
+            return Err(error);
+        }
         self.len.store(text.len() as u64, Relaxed);
         Ok(())
     }
 }
 
+/// Formats `texts` as lines of the file, each with its checksum.
 fn lines(texts: impl IntoIterator<Item = Arc<str>>) -> String {
-    let line = |text: Arc<str>| format!("{:08x} {text}\n", checksum(text.as_bytes()));
-    texts.into_iter().map(|text| without_names(&text).unwrap_or(text)).map(line).collect()
+    texts
+        .into_iter()
+        .map(|text| without_names(&text).unwrap_or(text))
+        .map(|text| format!("{:08x} {text}\n", checksum(text.as_bytes())))
+        .collect()
 }
 
-/// A private event as it may be stored; none for any other text.
+/// Hides the names of the group and its members in a private event, so that it may be stored.
+/// Returns `None` for any other text.
 fn without_names(json: &str) -> Option<Arc<str>> {
     let mut event = decode::<Event>(json).ok().filter(|event| event.is_private)?;
     event.group = HIDDEN.to_owned();
@@ -145,12 +174,14 @@ fn without_names(json: &str) -> Option<Arc<str>> {
     Some(encode(&event).into())
 }
 
-fn whole(history: &History) -> String {
+/// The content of a new file: the header, and all events of `history`.
+fn whole_file(history: &History) -> String {
     let header = encode(&history.offer(&Exchange::default()));
     lines([header.into()].into_iter().chain(history.since(Millis::MIN)))
 }
 
-fn checked(line: &[u8]) -> Option<&str> {
+/// Returns the text of `line`, or `None` if it is malformed or its checksum is wrong.
+fn verified_text(line: &[u8]) -> Option<&str> {
     let (sum, text) = std::str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
     (u32::from_str_radix(sum, 16) == Ok(checksum(text.as_bytes()))).then_some(text)
 }
@@ -158,9 +189,11 @@ fn checked(line: &[u8]) -> Option<&str> {
 /// Adds the events of a file to `history`, unless it is that of another cluster.
 fn parse(bytes: &[u8], history: &History) -> Ending {
     // A power failure may leave the last line without its end.
-    let complete =
-        bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
-    let mut texts = complete.map(checked);
+    let mut texts = bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .filter(|line| line.ends_with(b"\n"))
+        .map(verified_text);
+
     let Some(header) = texts.next() else { return Ending::Unclean };
     let header = header.and_then(|text| decode::<Exchange>(text).ok());
     match &header {
@@ -168,16 +201,21 @@ fn parse(bytes: &[u8], history: &History) -> Ending {
         Some(header) => history.note_dropped(header),
         None => {}
     }
+
+    // The lines after a damaged one are still loaded.
     let mut is_sound = header.is_some();
     let mut has_ended = false;
     for text in texts {
         has_ended = text == Some(END);
         is_sound &= has_ended || text.is_some_and(|text| history.load(text));
     }
-    match (is_sound, has_ended && bytes.ends_with(b"\n")) {
-        (false, _) => Ending::Damaged,
-        (true, true) => Ending::Clean,
-        (true, false) => Ending::Unclean,
+
+    if !is_sound {
+        Ending::Damaged
+    } else if has_ended && bytes.ends_with(b"\n") {
+        Ending::Clean
+    } else {
+        Ending::Unclean
     }
 }
 
@@ -195,7 +233,7 @@ mod tests {
         let written = history("a");
         let events = [r#"{"number":1,"text":"one"}"#, r#"{"number":2,"later":true}"#];
         assert!(events.iter().all(|event| written.load(event)));
-        let bytes = (whole(&written) + &lines([END.into()])).into_bytes();
+        let bytes = (whole_file(&written) + &lines([END.into()])).into_bytes();
         let read = |bytes: &[u8], cluster| {
             let history = history(cluster);
             let ending = parse(bytes, &history);

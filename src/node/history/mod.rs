@@ -1,5 +1,6 @@
-//! The task that keeps a node's copy of the history (`observers::history`) equal to the active controller's, and on its
-//! disk. It also records the node's own start and end.
+//! The task that keeps a node's copy of the event history (`observers::history`) equal to the
+//! active controller's, and saves it on the node's disk. It also records the node's own start and
+//! end.
 
 mod file;
 
@@ -23,16 +24,20 @@ use vltava_protocol::events::{Exchange, Kind};
 use vltava_protocol::types::{NodeId, OFFSETS_TOPIC, host_port};
 use vltava_runtime::supervision::{Child, Handle, Task};
 
-/// The interval between two looks for new events of this node.
+/// The interval at which the node collects its own new events.
 const TICK: Duration = Duration::from_millis(500);
-/// The intervals at which controllers and brokers ask for new events. Until one has, only one disk has them.
-const ASK_EVERY: [Duration; 2] = [Duration::from_millis(900), Duration::from_secs(4)];
-/// The longest comparison with the active controller. The next one goes on from there.
+/// The interval at which a controller asks the active controller for new events. Until a node has
+/// asked, only one disk has them.
+const CONTROLLER_ASK_INTERVAL: Duration = Duration::from_millis(900);
+/// The same interval for a node that is only a broker.
+const BROKER_ASK_INTERVAL: Duration = Duration::from_secs(4);
+/// The time limit of one comparison with the active controller. The next comparison goes on from
+/// where it stopped.
 const COMPARISON_MAX: Duration = Duration::from_secs(3);
 /// The longest wait of a stopping node for the controller, and then for its disk.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
-/// How far a process has come with its history.
+/// The state of the history in this process. It outlives restarts of the actor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     #[default]
@@ -46,31 +51,42 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(name, 16, &Handle::default(), parts.clone(), |parts, watch| Task::new(run(parts), watch))
 }
 
+/// Loads the history from the disk, and then keeps saving it and comparing it with the
+/// controller's.
 async fn run(parts: Arc<NodeParts>) {
-    let file = HistoryFile::of(&parts);
+    let file = HistoryFile::new(&parts);
     let ending = file.load().await;
-    let begins =
-        |stage: &mut Stage| std::mem::replace(stage, Stage::Running.max(*stage)) == Stage::Starting;
-    if parts.history_stage.send_if_modified(begins) {
-        let id = parts.config.node_id();
-        let (kind, more) = match ending {
-            Ending::Clean => (Kind::Node, ""),
-            Ending::Absent => (Kind::Node, ", and began a history"),
-            Ending::Unclean => {
-                (Kind::Node, " after an unclean end, whose last events may be missing")
-            }
-            Ending::Damaged => {
-                (Kind::Gap, " with a damaged history, so earlier events may be missing")
-            }
-        };
-        let text = format!("node {id} started Vltava {}{more}", env!("CARGO_PKG_VERSION"));
-        parts.context.history.recorder.record(kind.event(text).of_node(id));
+
+    // A restart of this actor is not a start of the node.
+    let is_first_run = parts.history_stage.send_if_modified(|stage| {
+        let was_starting = *stage == Stage::Starting;
+        *stage = Stage::Running.max(*stage);
+        was_starting
+    });
+    if is_first_run {
+        record_start(&parts, ending);
     }
-    // A disk that hangs must not hold up the comparisons, nor a controller that hangs the file.
+
+    // The two run side by side: a disk that hangs must not hold up the comparisons, and a
+    // controller that hangs must not hold up the file.
     let (ticks, ticked) = watch::channel(());
     tokio::join!(biased; save(&parts, &file, ticked), follow(&parts, &ticks));
 }
 
+/// Records the start of this process. `ending` is how the previous process left the history's file.
+fn record_start(parts: &NodeParts, ending: Ending) {
+    let id = parts.config.node_id();
+    let (kind, more) = match ending {
+        Ending::Clean => (Kind::Node, ""),
+        Ending::Absent => (Kind::Node, ", and began a history"),
+        Ending::Unclean => (Kind::Node, " after an unclean end, whose last events may be missing"),
+        Ending::Damaged => (Kind::Gap, " with a damaged history, so earlier events may be missing"),
+    };
+    let text = format!("node {id} started Vltava {}{more}", env!("CARGO_PKG_VERSION"));
+    parts.context.history.recorder.record(kind.event(text).of_node(id));
+}
+
+/// Saves the history after each tick of [`follow`], and a last time when the node closes it.
 async fn save(parts: &NodeParts, file: &HistoryFile, mut ticked: watch::Receiver<()>) {
     let mut stage = parts.history_stage.subscribe();
     while *stage.borrow_and_update() == Stage::Running {
@@ -81,51 +97,61 @@ async fn save(parts: &NodeParts, file: &HistoryFile, mut ticked: watch::Receiver
             _ = stage.changed() => {}
         }
     }
+
     file.save(true).await;
     parts.history_stage.send_replace(Stage::Closed);
 }
 
 /// Records the end of this process, and brings its last events to the controller and to the disk.
+/// `failure` is the reason if the node could not go on.
 pub(crate) async fn close(parts: &NodeParts, failure: Option<&str>) {
+    let history = &parts.context.history;
     let id = parts.config.node_id();
     let why = failure.map(|why| format!(", because it could not go on: {why}")).unwrap_or_default();
-    parts
-        .context
-        .history
-        .recorder
-        .record(Kind::Node.event(format!("node {id} stopped{why}")).of_node(id));
-    parts.context.history.collect(true);
-    parts.context.history.refresh(LAST_WAIT).await;
+    history.recorder.record(Kind::Node.event(format!("node {id} stopped{why}")).of_node(id));
+    history.collect(true);
+    history.refresh(LAST_WAIT).await;
+
     parts.history_stage.send_replace(Stage::Closing);
     let mut stage = parts.history_stage.subscribe();
     let _ = timeout(LAST_WAIT, stage.wait_for(|stage| *stage == Stage::Closed)).await;
 }
 
+/// At each tick, collects the node's new events and wakes [`save`] through `ticks`.
+///
+/// It compares the history with the active controller's when a refresh was requested, when the
+/// controller or the history has changed, and otherwise at a fixed interval.
 async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
     let history = &*parts.context.history;
     let connections = pool(&parts.config, &parts.routes.controllers);
     let mut link = Link { parts, history, connections, equal: None, without_history: None };
-    let mut asked = history.asked.subscribe();
+    let ask_interval =
+        if parts.config.is_controller() { CONTROLLER_ASK_INTERVAL } else { BROKER_ASK_INTERVAL };
+    let mut refresh_requests = history.asked.subscribe();
     let mut ask_at = Instant::now();
-    let mut last = None;
+    let mut last_compared = None;
     loop {
-        audit(parts);
+        audit_changes(parts);
         history.encrypts_groups.store(may_encrypt_groups(parts), Relaxed);
         history.collect(false);
         ticks.send_replace(());
-        let count = *asked.borrow_and_update();
+
+        let request_count = *refresh_requests.borrow_and_update();
         let leader = parts.quorum.leader_and_epoch().leader_id;
-        if last != Some((count, leader, history.version())) || Instant::now() >= ask_at {
+        let has_changed = last_compared != Some((request_count, leader, history.version()));
+        if has_changed || Instant::now() >= ask_at {
             let is_current =
                 matches!(timeout(COMPARISON_MAX, link.compare(leader)).await, Ok(Ok(true)));
-            history.refreshed.send_replace((count, is_current));
-            last = Some((count, leader, history.version()));
-            ask_at = Instant::now() + ASK_EVERY[usize::from(!parts.config.is_controller())];
+            history.refreshed.send_replace((request_count, is_current));
+            last_compared = Some((request_count, leader, history.version()));
+            ask_at = Instant::now() + ask_interval;
         }
-        let _ = timeout(TICK, asked.changed()).await;
+
+        let _ = timeout(TICK, refresh_requests.changed()).await;
     }
 }
 
+/// Whether the topic of the groups' offsets is encrypted, or does not exist yet and may come to be.
 fn may_encrypt_groups(parts: &NodeParts) -> bool {
     let config = parts.current.load();
     let image = parts.image.load();
@@ -135,14 +161,16 @@ fn may_encrypt_groups(parts: &NodeParts) -> bool {
         && (has_key || image.topics.id(OFFSETS_TOPIC).is_none())
 }
 
-/// Every broker gets all changes, so only the first one that serves writes them to the audit log.
-fn audit(parts: &NodeParts) {
+/// Writes the new changes of the cluster to the audit log, if that is configured.
+///
+/// Every broker gets all changes, so only the live broker with the lowest id writes them.
+fn audit_changes(parts: &NodeParts) {
     let Some(audit) = parts.context.audit.as_ref().filter(|audit| audit.has_changes) else {
         return;
     };
-    let first = parts.image.load().cluster.alive_brokers().map(|broker| broker.id).min();
-    for event in parts.context.history.take_unaudited(first.map(|id| id == parts.config.node_id()))
-    {
+    let first_broker = parts.image.load().cluster.alive_brokers().map(|broker| broker.id).min();
+    let is_writer = first_broker.map(|id| id == parts.config.node_id());
+    for event in parts.context.history.take_unaudited(is_writer) {
         audit.record_change(&event);
     }
 }
@@ -159,40 +187,49 @@ struct Link<'a> {
 }
 
 impl Link<'_> {
-    /// Sends and takes events until neither side lacks any. False if there is no controller with a history.
+    /// Exchanges events with the active controller `leader` until neither side lacks any.
+    ///
+    /// Returns `false` if there is no active controller, or if it keeps no history.
     async fn compare(&mut self, leader: Option<NodeId>) -> Result<bool, ClientError> {
         if leader == Some(self.parts.config.node_id()) {
-            self.note_lack(None);
+            self.set_without_history(None);
             return Ok(true);
         }
         let Some((host, port)) = self.parts.quorum.leader_address() else { return Ok(false) };
         let connection = self.connections.connection(&host_port(&host, port)).await?;
+
         let mut ours = self.history.greeting();
-        let mut before = Exchange::default();
+        let mut their_previous = Exchange::default();
         loop {
-            let theirs =
-                events::exchange(&connection, &ours).await?.filter(|it| self.history.accept(it));
-            self.note_lack(leader.filter(|_| theirs.is_none()));
-            let Some(theirs) = theirs else { return Ok(false) };
+            let answer = events::exchange(&connection, &ours).await?;
+            let Some(theirs) = answer.filter(|theirs| self.history.accept(theirs)) else {
+                self.set_without_history(leader);
+                return Ok(false);
+            };
+            self.set_without_history(None);
             if self.equal == Some([ours.version, theirs.version]) {
                 return Ok(true);
             }
-            let next = self.history.offer(&theirs);
-            // The same events again are ones that their receiver cannot read, or has no room for.
-            let is_spent =
-                |new: &Exchange, old: &Exchange| new.events.is_empty() || new.events == old.events;
-            if ours.stock.is_some() && is_spent(&next, &ours) && is_spent(&theirs, &before) {
+
+            let our_next = self.history.offer(&theirs);
+            if ours.stock.is_some()
+                && has_nothing_new(&our_next, &ours)
+                && has_nothing_new(&theirs, &their_previous)
+            {
                 self.history.note_dropped(&theirs);
-                self.equal = Some([next.version, theirs.version]);
+                self.equal = Some([our_next.version, theirs.version]);
                 return Ok(true);
             }
-            ours = next;
-            before = theirs;
+            ours = our_next;
+            their_previous = theirs;
         }
     }
 
-    fn note_lack(&mut self, controller: Option<NodeId>) {
-        let text = match (std::mem::replace(&mut self.without_history, controller), controller) {
+    /// Remembers the active controller if it keeps no history, and records where such a gap begins
+    /// and ends.
+    fn set_without_history(&mut self, controller: Option<NodeId>) {
+        let previous = std::mem::replace(&mut self.without_history, controller);
+        let text = match (previous, controller) {
             (None, Some(id)) => format!(
                 "the active controller {id} keeps no history, so its decisions are missing from here on"
             ),
@@ -204,4 +241,10 @@ impl Link<'_> {
         };
         self.history.recorder.record(Kind::Gap.event(text));
     }
+}
+
+/// Whether `message` carries no events, or the same as the sender's `previous` message. Events that
+/// are sent again are ones that their receiver cannot read, or has no room for.
+fn has_nothing_new(message: &Exchange, previous: &Exchange) -> bool {
+    message.events.is_empty() || message.events == previous.events
 }

@@ -15,6 +15,7 @@ use crate::connection_bounds::connection_bounds;
 use crate::connections::Routes;
 use crate::known_names::known_names;
 use crate::parts::Environment;
+use crate::wiring::context::Stored;
 use crate::wiring::{self, child};
 use vltava_client::membership::Stage;
 use vltava_config::Config;
@@ -45,22 +46,29 @@ pub(super) struct Answering {
 }
 
 impl Answering {
-    /// Opens the ports. `obstacle` is the reason why the node is not ready.
+    /// Opens the ports of the controller listeners and of the metrics endpoint.
+    ///
+    /// `stage` is the first answer to questions about this node. `obstacle` is the reason why the
+    /// node is not ready.
     pub(super) fn start(
         config: &Config,
         environment: &Environment,
         routes: &Routes,
-        (stage, obstacle): (Stage, watch::Receiver<String>),
+        stage: Stage,
+        obstacle: watch::Receiver<String>,
     ) -> Result<Self, Error> {
         let config = Arc::new(config.clone());
         let clock = &environment.clock;
+
+        // Requests need a context, which gets an empty log directory in memory.
         let nowhere = [PathBuf::from("/empty")];
         let logs = LogManager::open(Arc::new(MemoryFiles::new()), &nowhere, Limits::default())?;
-        let stored = ("", &Arc::new(logs), None);
+        let stored = Stored { cluster_id: "", logs: &Arc::new(logs), remote: None };
         let policy = Policy::of(&config, clock).map_err(Error::Config)?;
         let context =
-            wiring::context::build(&config, stored, &Handle::default(), (clock, routes), policy);
+            wiring::context::build(&config, stored, &Handle::default(), clock, routes, policy);
         *context.stage.lock() = stage;
+
         let mut root = Supervisor::new("node", Intensity::per_minute(30), clock.clone());
         let limits = ConnectionLimits::new(connection_bounds(&config));
         for listener in config.controller_listeners() {
@@ -81,6 +89,7 @@ impl Answering {
             let actor = child(&listener.name, 16, &Handle::default(), spec, ListenerActor::new);
             root = root.child(actor.stop_within(Duration::from_secs(1)));
         }
+
         let metrics = bind_metrics(&config)?;
         if let Some(socket) = metrics.clone() {
             let checks = Checks {
@@ -90,26 +99,22 @@ impl Answering {
                     Box::pin(async { vec![cause] })
                 }),
             };
-            let metrics = context.metrics.clone();
-            let status = root.status();
-            let host_names = known_names(&config);
-            let clock = clock.clone();
             let spec = MetricsSpec {
                 socket,
-                metrics,
+                metrics: context.metrics.clone(),
                 is_like_reporter: false,
-                status,
+                status: root.status(),
                 checks,
-                host_names,
-                clock,
+                host_names: known_names(&config),
+                clock: clock.clone(),
             };
             root = root.child(child("metrics", 16, &Handle::default(), spec, MetricsActor::new));
         }
         Ok(Self { root: root.start(), context, metrics })
     }
 
-    /// Sets the answer to later questions.
-    pub(super) fn answer(&self, stage: Stage) {
+    /// Sets the answer to later questions about this node.
+    pub(super) fn set_stage(&self, stage: Stage) {
         *self.context.stage.lock() = stage;
     }
 
@@ -119,6 +124,7 @@ impl Answering {
         let context = Arc::downgrade(&self.context);
         let metrics = self.metrics.as_ref().map(Arc::downgrade).unwrap_or_default();
         drop(self);
+
         let freed = async {
             while context.strong_count() + metrics.strong_count() > 0 {
                 tokio::time::sleep(Duration::from_millis(2)).await;

@@ -1,16 +1,19 @@
-//! The decisions of a node with an empty disk: the answers of all first controllers in, the next step out. Pure.
+//! Decides the next step of a node with an empty disk, from the answers of all first controllers.
+//! Pure.
 //!
 //! # Why there is never a second cluster
 //!
-//! * Only the founder begins one: the first of the addresses, on which all must agree. A controller that changes its
-//!   mind about the founder takes another directory id.
-//! * The founder needs two rounds in a row in which every first controller is empty, with the same directory id. So
-//!   there was a moment, between the rounds, at which all were empty together.
-//! * A controller stops saying that it is empty before it asks the question whose answer it acts on. So an answer that
-//!   was under way at that moment brings no earlier cluster back.
-//! * The first voters are the directories of all first controllers. A cluster does nothing before a majority of them is
-//!   formatted for it, and from then on it survives the loss of a minority, the founder included.
-//! * Other nodes join only a cluster that has a leader, so they never take the id of one that came to nothing.
+//! * Only the founder begins a cluster. It is the first of the addresses, on which all must agree.
+//!   A controller that changes its mind about the founder takes another directory id.
+//! * The founder needs two rounds in a row in which every first controller is empty, with the same
+//!   directory id. So there was a moment, between the rounds, at which all were empty together.
+//! * A controller stops saying that it is empty before it asks the question whose answer it acts
+//!   on. So an answer that was under way at that moment brings no earlier cluster back.
+//! * The first voters are the directories of all first controllers. A cluster does nothing before a
+//!   majority of them is formatted for it, and from then on it survives the loss of a minority, the
+//!   founder included.
+//! * Other nodes join only a cluster that has a leader, so they never take the id of one that came
+//!   to nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +23,8 @@ use vltava_protocol::types::{Uuid, host_port};
 
 /// The host and port of a first controller.
 pub(super) type Address = (String, u16);
-/// The answers of one round, or the reasons why there are none. It has every first controller.
+/// For every first controller, its answer in one round of questions, or the reason why there is
+/// none.
 pub(super) type Round = BTreeMap<Address, Result<Answer, String>>;
 
 /// The next step of a node with an empty disk.
@@ -39,6 +43,7 @@ pub(super) enum Step {
 /// The start-up rule of one node.
 #[derive(Debug)]
 pub(super) struct Machine {
+    /// The identity that this node shows while it is empty.
     me: Empty,
     /// The cluster id that the operator has given, if any.
     expected: Option<String>,
@@ -49,8 +54,19 @@ pub(super) struct Machine {
 }
 
 /// An address as `host:port`.
-pub(super) fn text((host, port): &Address) -> String {
+pub(super) fn address_text(address: &Address) -> String {
+    let (host, port) = address;
     host_port(host, *port)
+}
+
+/// Whether the controllers of the cluster in `answer`, or its first `voters`, have one of the
+/// addresses of `round`.
+fn has_listed_address(round: &Round, answer: &Answer, voters: &[InitialVoter]) -> bool {
+    round.keys().any(|address| {
+        let (host, port) = address;
+        answer.addresses.contains(&address_text(address))
+            || voters.iter().any(|voter| voter.host == *host && voter.port == *port)
+    })
 }
 
 impl Machine {
@@ -66,87 +82,109 @@ impl Machine {
         }
     }
 
-    /// Takes in a round that began after the last call.
+    /// Takes the answers of a round that began after the last call, and returns the next step.
+    ///
+    /// A step that formats the disk is returned only when two rounds in a row suggest it.
     pub(super) fn step(&mut self, round: &Round) -> Step {
         let step = self.join(round).unwrap_or_else(|| self.begin(round));
-        match (self.proposed.take(), step) {
-            (_, step @ Step::Wait(_)) | (Some(Step::Join(..)), step @ Step::Join(..)) => step,
-            (Some(proposed), step) if proposed == step => step,
-            (_, step) => {
-                self.proposed = Some(step);
-                Step::Confirm
-            }
+        let needs_no_confirmation = match (self.proposed.take(), &step) {
+            (_, Step::Wait(_)) | (Some(Step::Join(..)), Step::Join(..)) => true,
+            (proposed, step) => proposed.as_ref() == Some(step),
+        };
+        if needs_no_confirmation {
+            return step;
         }
+
+        self.proposed = Some(step);
+        Step::Confirm
     }
 
-    /// The step if some controller is in a cluster.
+    /// Returns the step if some controller is in a cluster: to join the first cluster that may be
+    /// joined, or else to wait. Returns `None` if none is in a cluster.
     fn join(&self, round: &Round) -> Option<Step> {
-        let answers = round.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
-        let members: Vec<_> = answers.filter(|(_, one)| !one.cluster_id.is_empty()).collect();
+        let members: Vec<_> = round
+            .iter()
+            .filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)))
+            .filter(|(_, answer)| !answer.cluster_id.is_empty())
+            .collect();
+        let is_disputed = members.iter().any(|(_, answer)| answer.report.is_disputed);
+
         let mut obstacle = None;
         for (address, answer) in &members {
             let id = &answer.cluster_id;
             let voters = parse_voters(&answer.report.voters).unwrap_or_default();
-            let is_me = |voter: &InitialVoter| {
-                (voter.id, voter.directory_id) == (self.me.node_id, self.me.directory_id)
-            };
-            let agreeing = members.iter().filter(|(_, other)| other.cluster_id == *id).count();
-            // An address may lead to a node of another cluster, whose controllers have other addresses.
-            let is_listed = round.keys().any(|first| {
-                answer.addresses.contains(&text(first))
-                    || voters.iter().any(|voter| voter.host == first.0 && voter.port == first.1)
+            let is_first_voter = voters.iter().any(|voter| {
+                voter.id == self.me.node_id && voter.directory_id == self.me.directory_id
             });
+
+            // An address may lead to a node of another cluster, whose controllers have other
+            // addresses.
+            let agreeing = members.iter().filter(|(_, other)| other.cluster_id == *id).count();
+            let all_agree = agreeing == members.len();
             let is_trusted = self.expected.is_some()
                 || agreeing > round.len() / 2
-                || (agreeing == members.len() && is_listed);
-            let why = match &self.expected {
-                Some(expected) if expected != id => format!("but this node's id is {expected}"),
-                _ if voters.iter().any(is_me) => return Some(Step::Join(id.clone(), Some(voters))),
-                _ if !is_trusted && agreeing < members.len() => {
-                    "but another controller is in another cluster".to_owned()
-                }
-                _ if !is_trusted => "whose controllers advertise none of the addresses in \
-                                     controller.quorum.bootstrap.servers"
-                    .to_owned(),
-                _ if members.iter().any(|(_, one)| one.report.is_disputed) => {
-                    "which is empty, while another node has earlier metadata: see docs/recovery.md".to_owned()
-                }
-                _ if answer.report.has_leader => return Some(Step::Join(id.clone(), None)),
-                _ => "which has no leader: a majority of its voters must run, with their disks. If those are \
-                      lost, see docs/recovery.md"
-                    .to_owned(),
+                || (all_agree && has_listed_address(round, answer, &voters));
+
+            let why = if let Some(expected) = &self.expected
+                && expected != id
+            {
+                format!("but this node's id is {expected}")
+            } else if is_first_voter {
+                return Some(Step::Join(id.clone(), Some(voters)));
+            } else if !is_trusted && !all_agree {
+                "but another controller is in another cluster".to_owned()
+            } else if !is_trusted {
+                "whose controllers advertise none of the addresses in \
+                 controller.quorum.bootstrap.servers"
+                    .to_owned()
+            } else if is_disputed {
+                "which is empty, while another node has earlier metadata: see docs/recovery.md"
+                    .to_owned()
+            } else if answer.report.has_leader {
+                return Some(Step::Join(id.clone(), None));
+            } else {
+                "which has no leader: a majority of its voters must run, with their disks. If those are \
+                 lost, see docs/recovery.md"
+                    .to_owned()
             };
-            obstacle.get_or_insert(format!("{} is in the cluster {id}, {why}", text(address)));
+            obstacle
+                .get_or_insert(format!("{} is in the cluster {id}, {why}", address_text(address)));
         }
         obstacle.map(Step::Wait)
     }
 
-    /// The step if no controller that has answered is in a cluster.
+    /// Returns the step if no controller that has answered is in a cluster.
+    ///
+    /// This node begins the cluster if it is the founder, and every first controller is empty and
+    /// agrees on the founder. Otherwise it waits.
     fn begin(&self, round: &Round) -> Step {
         let mut voters = Vec::new();
         let mut ids = BTreeSet::new();
         for (address, answer) in round {
-            let why = match answer.as_ref().map(|answer| &answer.report.stage) {
-                Err(why) => format!("does not answer: {why}"),
-                Ok(Stage::Empty(empty)) if empty.founder != self.me.founder => {
-                    "has another first address in controller.quorum.bootstrap.servers".to_owned()
-                }
-                Ok(Stage::Empty(empty)) if !ids.insert(empty.node_id) => {
-                    format!("is node {}, and so is another address", empty.node_id)
-                }
-                Ok(Stage::Empty(empty)) => {
-                    let id = empty.node_id;
-                    let directory_id = empty.directory_id;
-                    let (host, port) = address.clone();
-                    voters.push(InitialVoter { id, directory_id, host, port });
-                    continue;
-                }
-                Ok(_) => "is about to join a cluster".to_owned(),
+            let wait = |why: &str| Step::Wait(format!("{} {why}", address_text(address)));
+            let empty = match answer.as_ref().map(|answer| &answer.report.stage) {
+                Ok(Stage::Empty(empty)) => empty,
+                Ok(_) => return wait("is about to join a cluster"),
+                Err(why) => return wait(&format!("does not answer: {why}")),
             };
-            return Step::Wait(format!("{} {why}", text(address)));
+            if empty.founder != self.me.founder {
+                return wait("has another first address in controller.quorum.bootstrap.servers");
+            }
+            if !ids.insert(empty.node_id) {
+                return wait(&format!("is node {}, and so is another address", empty.node_id));
+            }
+
+            let (host, port) = address.clone();
+            voters.push(InitialVoter {
+                id: empty.node_id,
+                directory_id: empty.directory_id,
+                host,
+                port,
+            });
         }
-        let first = voters.first().map_or(Uuid::ZERO, |voter| voter.directory_id);
-        if first != self.me.directory_id {
+
+        let founder_directory = voters.first().map_or(Uuid::ZERO, |voter| voter.directory_id);
+        if founder_directory != self.me.directory_id {
             return Step::Wait(format!("{} has not begun the cluster yet", self.me.founder));
         }
         if voters.len() == 1 && !self.may_be_alone {

@@ -33,7 +33,8 @@ enum Phase {
 /// Sends notifications to the service manager.
 #[derive(Debug)]
 pub(super) struct Notifier {
-    /// None for a node that was started without a service manager.
+    /// The socket for sending, and the service manager's address. `None` for a node that was
+    /// started without a service manager.
     manager: Option<(Socket, SockAddr)>,
     /// The time after which the service manager restarts a node that sends no keep-alive.
     watchdog: Option<Duration>,
@@ -41,23 +42,26 @@ pub(super) struct Notifier {
 }
 
 impl Notifier {
-    /// The notifier of this process.
-    pub(super) fn of_process() -> Self {
+    /// Creates the notifier from the environment variables of this process.
+    pub(super) fn from_environment() -> Self {
         Self::new(|name| std::env::var_os(name), std::process::id())
     }
 
+    /// Creates a notifier. `variable` looks up an environment variable.
     fn new(variable: impl Fn(&str) -> Option<OsString>, process_id: u32) -> Self {
-        let manager = variable("NOTIFY_SOCKET").and_then(|name| {
-            let manager = open(&name);
-            let manager = manager.inspect_err(|error| {
+        let manager = variable("NOTIFY_SOCKET").and_then(|name| match open(&name) {
+            Ok(manager) => Some(manager),
+            Err(error) => {
                 tracing::warn!(name = %name.display(), %error, "cannot open the service manager's socket; no notifications are sent");
-            });
-            manager.ok()
+                None
+            }
         });
+
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
         // `WATCHDOG_PID` tells whether systemd's watchdog is meant for this process or for a parent process.
         let is_ours = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(process_id));
-        let watchdog = number("WATCHDOG_USEC").filter(|_| is_ours).map(Duration::from_micros);
+        let watchdog =
+            if is_ours { number("WATCHDOG_USEC").map(Duration::from_micros) } else { None };
         Self { manager, watchdog, phase: Cell::new(Phase::Starting) }
     }
 

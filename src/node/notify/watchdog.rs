@@ -21,7 +21,7 @@ use vltava_runtime::supervision::{Settle, Supervisor};
 pub(crate) async fn attend(notifier: Rc<Notifier>, parts: Arc<NodeParts>, root: Addr<Supervisor>) {
     let Some(pause) = notifier.pause() else { return };
     while root.send(Settle).await.is_ok() && all_answer(&parts.vital_threads()).await {
-        notifier.alive(missing(&parts));
+        notifier.alive(awaited_condition(&parts));
         tokio::time::sleep(pause).await;
     }
 }
@@ -41,13 +41,15 @@ async fn all_answer(threads: &[ArbiterHandle]) -> bool {
     true
 }
 
-/// The condition that a starting node waits for.
-fn missing(parts: &NodeParts) -> &'static str {
+/// Says what a starting node waits for.
+fn awaited_condition(parts: &NodeParts) -> &'static str {
     let (state, _) = *parts.standing.borrow();
-    match state {
-        _ if parts.quorum.leader_and_epoch().leader_id.is_none() => "a majority of the controllers",
-        State::NotRunning | State::Starting => "its logs and the metadata of the cluster",
-        _ => "the controller to let clients in",
+    if parts.quorum.leader_and_epoch().leader_id.is_none() {
+        "a majority of the controllers"
+    } else if matches!(state, State::NotRunning | State::Starting) {
+        "its logs and the metadata of the cluster"
+    } else {
+        "the controller to let clients in"
     }
 }
 

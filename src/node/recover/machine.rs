@@ -3,8 +3,9 @@
 //! The lost quorum may have gone further than the copy. So every number that the metadata hands out jumps ahead, and
 //! nothing is believed about leaders and in-sync sets. Broker epochs are offsets, and jump with them.
 //!
-//! The jumps end in a [`Lane`] that follows from the new voters. So the voters of one recovery arrive at the same
-//! image, even if their own logs differ a little, and two recoveries at different numbers.
+//! The numbers are divided into lanes, and each jump ends in the [`Lane`] that follows from the new
+//! voters. So the voters of one recovery arrive at the same image, even if their own logs differ a
+//! little, while two separate recoveries arrive at different numbers.
 
 use std::collections::BTreeSet;
 
@@ -18,29 +19,33 @@ use vltava_protocol::types::{NONE, NodeId, TopicPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionRecord};
 use vltava_raft::copy::MetadataCopy;
 
-/// The numbers from which a recovery chooses repeat in so many lanes.
+/// The number of lanes. After the last one, the numbers go on in the first lane again.
 const LANES: i64 = 10_000;
-/// The lanes of single voters: so many for each node id, and after these the lanes of larger quorums.
-const LANES_OF_NODE: i64 = 100;
+/// The number of lanes that a node id has for recoveries with a single voter.
+const LANES_PER_NODE: i64 = 100;
+/// Node ids are taken modulo this number. The lanes after theirs are for quorums of several voters.
 const NODES: i64 = 97;
-/// Offsets and producer ids. An idle quorum needs 15 years for a billion offsets.
+/// The scale of offsets and producer ids. An idle quorum needs 15 years for a billion offsets.
 const NUMBERS: Scale = Scale { jump: 1_000_000_000, width: 1_000_000_000 };
-/// The epochs of the quorum and of partitions. They leave room for about a hundred recoveries.
+/// The scale of the epochs of the quorum and of partitions. It leaves room for about a hundred
+/// recoveries.
 const EPOCHS: Scale = Scale { jump: 1_000_000, width: 1_000 };
 /// Voters refuse epochs from 2³⁰ on.
 const EPOCH_MAX: i32 = 1_000_000_000;
 
+/// How far one kind of number jumps in a recovery.
 #[derive(Clone, Copy)]
 struct Scale {
     /// The least jump.
     jump: i64,
-    /// The numbers that a recovery has before it reaches the next lane.
+    /// The width of a lane: the numbers that a recovery can use before it reaches the next lane.
     width: i64,
 }
 
-/// The numbers that are one recovery's own.
+/// The ranges of numbers that belong to one recovery.
 #[derive(Clone, Debug)]
 pub(super) struct Lane {
+    /// The index of the lane, below [`LANES`].
     number: i64,
     /// The ids of the voters' directories; none if the settings name the voters.
     directories: BTreeSet<Uuid>,
@@ -49,95 +54,116 @@ pub(super) struct Lane {
 impl Lane {
     /// The lane of a single voter, which needs to agree with nobody. The `random` part is for a second recovery on
     /// the same node.
-    pub(super) fn of_one(id: NodeId, random: u32, directories: BTreeSet<Uuid>) -> Self {
+    pub(super) fn for_single_voter(id: NodeId, random: u32, directories: BTreeSet<Uuid>) -> Self {
         Self {
-            number: i64::from(id) % NODES * LANES_OF_NODE + i64::from(random) % LANES_OF_NODE,
+            number: i64::from(id) % NODES * LANES_PER_NODE + i64::from(random) % LANES_PER_NODE,
             directories,
         }
     }
 
     /// The lane of several voters, by a checksum of what they all know.
-    pub(super) fn of_several(checksum: u32, directories: BTreeSet<Uuid>) -> Self {
-        let first = NODES * LANES_OF_NODE;
+    pub(super) fn for_several_voters(checksum: u32, directories: BTreeSet<Uuid>) -> Self {
+        let first = NODES * LANES_PER_NODE;
         Self { number: first + i64::from(checksum) % (LANES - first), directories }
     }
 
-    /// The lane's first number above `used`.
+    /// The first start of this lane above `used`.
     const fn above(&self, used: i64, scale: Scale) -> i64 {
-        let own = self.number * scale.width;
-        let round = LANES * scale.width;
-        (used.saturating_sub(own).div_euclid(round) + 1).saturating_mul(round).saturating_add(own)
+        let start_in_round = self.number * scale.width;
+        let round_width = LANES * scale.width;
+        let next_round = used.saturating_sub(start_in_round).div_euclid(round_width) + 1;
+        next_round.saturating_mul(round_width).saturating_add(start_in_round)
     }
 
-    /// A number that none of the copies' histories can have reached.
+    /// Returns a number that none of the histories of `copies` can have reached. `number_in` reads
+    /// the number in question from a copy.
     fn unused(
         &self,
         copies: &[&MetadataCopy],
         scale: Scale,
-        of: impl Fn(&MetadataCopy) -> i64,
+        number_in: impl Fn(&MetadataCopy) -> i64,
     ) -> i64 {
-        let next = |copy: &&MetadataCopy| {
-            let directories =
-                BTreeSet::from_iter(copy.voters.iter().map(|voter| voter.key.directory_id));
-            match copy.is_unused {
-                // The same recovery is repeated, or another of its voters takes it over.
-                true if directories == self.directories => of(copy),
-                true => self.above(of(copy), scale),
-                false => self.above(of(copy).saturating_add(scale.jump), scale),
-            }
-        };
-        copies.iter().map(next).max().unwrap_or(0)
+        copies.iter().map(|copy| self.unused_after(copy, number_in(copy), scale)).max().unwrap_or(0)
+    }
+
+    /// Returns a number that the history of `copy`, which stands at `used`, cannot have reached.
+    fn unused_after(&self, copy: &MetadataCopy, used: i64, scale: Scale) -> i64 {
+        if !copy.is_unused {
+            return self.above(used.saturating_add(scale.jump), scale);
+        }
+
+        // The copy is the unused result of an earlier recovery, so it needs no jump.
+        let directories =
+            BTreeSet::from_iter(copy.voters.iter().map(|voter| voter.key.directory_id));
+        if directories == self.directories {
+            // The same recovery is repeated, or another of its voters takes it over.
+            used
+        } else {
+            self.above(used, scale)
+        }
     }
 }
 
-fn epoch(number: i64) -> Result<i32, Error> {
-    let fitting = i32::try_from(number).ok().filter(|epoch| *epoch <= EPOCH_MAX);
-    fitting.ok_or_else(|| Error::Corrupt(format!("an epoch cannot be raised to {number}")))
+/// Converts a raised number to an epoch, unless it is beyond [`EPOCH_MAX`].
+fn to_epoch(number: i64) -> Result<i32, Error> {
+    match i32::try_from(number) {
+        Ok(epoch) if epoch <= EPOCH_MAX => Ok(epoch),
+        _ => Err(Error::Corrupt(format!("an epoch cannot be raised to {number}"))),
+    }
 }
 
-/// The reason why `own` must not be replaced by `source` unasked, if there is one.
-pub(super) fn loss(own: &MetadataCopy, source: &MetadataCopy) -> Option<String> {
+/// Returns the reason why this node's `own` copy must not be replaced by `source` without
+/// `--replace`, or `None` if nothing would be lost.
+pub(super) fn describe_loss(own: &MetadataCopy, source: &MetadataCopy) -> Option<String> {
     let SnapshotId { offset, epoch } = own.end;
     let is_newer = (epoch, offset) > (source.end.epoch, source.end.offset);
     if is_newer && own.was_recovered_without(source) {
         return Some("was recovered from an older copy than this one. If this copy is the right one, add --replace".to_owned());
     }
+
     let advice = "Recover from it, or give it up with --replace";
     if own.conflict(source).is_none() {
         return is_newer
             .then(|| format!("is newer: it ends at epoch {epoch}, offset {offset}. {advice}"));
     }
-    let only =
+
+    let lost_topic =
         own.image.topics.iter().find(|topic| source.image.topics.by_id(topic.id).is_none())?;
     Some(format!(
         "is of another history, with topics that the copy lacks, such as {}. {advice}",
-        only.name
+        lost_topic.name
     ))
 }
 
 /// The partitions of a recovered image that have no leader as long as the brokers `absent` are down.
-pub(super) fn offline(image: &Image, absent: &[NodeId]) -> Vec<TopicPartition> {
-    let mut all = Vec::new();
+pub(super) fn offline_partitions(image: &Image, absent: &[NodeId]) -> Vec<TopicPartition> {
+    let mut offline = Vec::new();
     for topic in image.topics.iter() {
-        let waiting = topic.partitions.iter().filter(|(_, partition)| {
-            if partition.isr.is_empty() {
+        for (number, partition) in topic.partitions.iter() {
+            // Without an in-sync set, the controller compares the logs of all replicas.
+            let is_offline = if partition.isr.is_empty() {
                 partition.replicas.iter().any(|id| absent.contains(id))
             } else {
                 partition.isr.iter().all(|id| absent.contains(id))
+            };
+            if is_offline {
+                offline.push(TopicPartition::new(&*topic.name, number));
             }
-        });
-        all.extend(waiting.map(|(number, _)| TopicPartition::new(&*topic.name, number)));
+        }
     }
-    all.sort_unstable();
-    all
+    offline.sort_unstable();
+    offline
 }
 
-/// The image that continues `source`. `own` is the metadata that it replaces. If that cannot be read, `named` stands
+/// Builds the image that continues `source`: with all brokers fenced, no leaders, raised numbers,
+/// and deletions paused.
+///
+/// `own` is the metadata that the image replaces. If that cannot be read, `highest_named` stands
 /// for it: the highest position in the names of its files.
-pub(super) fn recovered(
+pub(super) fn recovered_image(
     source: &MetadataCopy,
     own: Option<&MetadataCopy>,
-    named: SnapshotId,
+    highest_named: SnapshotId,
     lane: &Lane,
 ) -> Result<Image, Error> {
     let copies: Vec<_> = own.into_iter().chain([source]).collect();
@@ -148,26 +174,26 @@ pub(super) fn recovered(
             MetadataRecord::RegisterBroker(broker) => broker.fenced = true,
             MetadataRecord::RegisterController(_) => continue,
             MetadataRecord::Partition(partition) => {
-                depose(partition, &source.image, &copies, lane)?
+                remove_leader(partition, &source.image, &copies, lane)?
             }
             _ => {}
         }
         delta.replay(&record)?;
     }
-    let named = if own.is_some() { SnapshotId::default() } else { named };
-    let end = lane.unused(&copies, NUMBERS, |copy| copy.end.offset);
-    let next = lane.unused(&copies, EPOCHS, |copy| copy.end.epoch.into());
-    let (end, next) = match named.offset {
-        0 => (end, next),
-        offset => (
-            end.max(lane.above(offset.saturating_add(NUMBERS.jump), NUMBERS)),
-            next.max(lane.above(i64::from(named.epoch) + EPOCHS.jump, EPOCHS)),
-        ),
-    };
-    let epoch = epoch(next)?;
-    let mut image = delta.apply(Provenance { offset: end - 1, epoch, ..source.image.provenance }).0;
+
+    let mut end_offset = lane.unused(&copies, NUMBERS, |copy| copy.end.offset);
+    let mut epoch = lane.unused(&copies, EPOCHS, |copy| copy.end.epoch.into());
+    if own.is_none() && highest_named.offset != 0 {
+        end_offset =
+            end_offset.max(lane.above(highest_named.offset.saturating_add(NUMBERS.jump), NUMBERS));
+        epoch = epoch.max(lane.above(i64::from(highest_named.epoch) + EPOCHS.jump, EPOCHS));
+    }
+    let epoch = to_epoch(epoch)?;
+
+    let (mut image, _) =
+        delta.apply(Provenance { offset: end_offset - 1, epoch, ..source.image.provenance });
     image.next_producer_id = lane.unused(&copies, NUMBERS, |copy| copy.image.next_producer_id);
-    if end.max(image.next_producer_id) > i64::MAX / 2 {
+    if end_offset.max(image.next_producer_id) > i64::MAX / 2 {
         return Err(Error::Corrupt(
             "an offset or a producer id is too high to be raised".to_owned(),
         ));
@@ -176,24 +202,37 @@ pub(super) fn recovered(
     Ok(image)
 }
 
-/// Takes a partition's leader away. Without an in-sync set the controller compares the replicas' logs. A partition
-/// keeps its set if it has one replica, or one on a node that cannot describe its log.
-fn depose(
+/// Takes a partition's leader and in-sync set away, and raises its epochs.
+///
+/// Without an in-sync set the controller compares the replicas' logs. A partition
+/// keeps its set if it has only one replica, or a replica on a node that cannot describe its log.
+fn remove_leader(
     partition: &mut PartitionRecord,
     image: &Image,
     copies: &[&MetadataCopy],
     lane: &Lane,
 ) -> Result<(), Error> {
-    let epochs = |copy: &MetadataCopy| {
-        let known = copy.image.topics.partition_by_id(partition.topic_id, partition.partition_id);
-        known.map_or((0, 0), |known| (known.leader_epoch, known.partition_epoch))
-    };
-    partition.leader_epoch = epoch(lane.unused(copies, EPOCHS, |copy| epochs(copy).0.into()))?;
-    partition.partition_epoch = epoch(lane.unused(copies, EPOCHS, |copy| epochs(copy).1.into()))?;
+    let topic_id = partition.topic_id;
+    let number = partition.partition_id;
+    partition.leader_epoch = to_epoch(lane.unused(copies, EPOCHS, |copy| {
+        copy.image
+            .topics
+            .partition_by_id(topic_id, number)
+            .map_or(0, |state| state.leader_epoch.into())
+    }))?;
+    partition.partition_epoch = to_epoch(lane.unused(copies, EPOCHS, |copy| {
+        copy.image
+            .topics
+            .partition_by_id(topic_id, number)
+            .map_or(0, |state| state.partition_epoch.into())
+    }))?;
+
     let leader = std::mem::replace(&mut partition.leader, NONE);
-    let can_describe =
-        |id: &NodeId| image.cluster.broker(*id).is_none() || RECOVERY.is_on_broker(image, *id);
-    if partition.replicas.len() > 1 && partition.replicas.iter().all(can_describe) {
+    let all_can_describe_logs = partition
+        .replicas
+        .iter()
+        .all(|id| image.cluster.broker(*id).is_none() || RECOVERY.is_on_broker(image, *id));
+    if partition.replicas.len() > 1 && all_can_describe_logs {
         partition.isr.clear();
         partition.eligible_leader_replicas = None;
         partition.last_known_elr = None;

@@ -1,9 +1,10 @@
-//! `vltava storage recover`: lets the metadata go on from any node's copy, after its quorum is lost. Never runs unless
-//! a person has ordered it, and deletes nothing that it has not saved.
+//! `vltava storage recover`: restarts the metadata from any node's copy, after its quorum is lost.
+//! It never runs unless a person has ordered it, and deletes nothing that it has not saved.
 //!
-//! A [`Plan`] is made by reading alone. `survivor` finds the copies, `machine` turns the newest into the first snapshot
-//! of the new quorum, `probe` makes sure that the old one is gone, and `replacing` changes the directory. [`order`]
-//! leaves all that to the node's next start. `rivals` notices if there are two quorums all the same.
+//! A [`Plan`] is made without writing anything. `survivor` finds the copies, `machine` turns the
+//! newest into the first snapshot of the new quorum, `probe` makes sure that the old one is gone,
+//! and `replacing` changes the directory. [`order`] leaves all that to the node's next start.
+//! `rivals` notices if there are two quorums all the same.
 //!
 //! The other nodes need no command: they fetch that snapshot, whose lineage shows that it continues their history.
 
@@ -39,7 +40,8 @@ pub use survivor::{Survivor, newest};
 /// The choices of the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// Copies of other nodes, of which the newest is used; with none, this node's own.
+    /// The directories with copies of other nodes, of which the newest is used. If it is empty,
+    /// this node's own copy is used.
     pub from: Vec<PathBuf>,
     /// Whether this node becomes the only voter of a dynamic quorum.
     pub standalone: bool,
@@ -51,6 +53,7 @@ pub struct Request {
     pub rejoin: bool,
 }
 
+/// Fails with a reason for the operator.
 fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
     Err(Error::Config(why.into()))
 }
@@ -58,14 +61,17 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
 /// A recovery that was checked against the disks.
 #[derive(Debug)]
 pub struct Plan {
+    /// The copy from which the metadata goes on.
     source: Survivor,
     /// Whether the node's metadata is only the result of an earlier run of this plan.
     is_repeated: bool,
     /// Whether the node has followed a history that the recovery gives up.
     abandons: bool,
-    /// The voters; none if the settings name them.
+    /// The voters of the new quorum, or `None` if the settings name them.
     voters: Option<Vec<InitialVoter>>,
+    /// The position of `snapshot` in the metadata log.
     id: SnapshotId,
+    /// The first snapshot of the new quorum: `image`, encoded.
     snapshot: Bytes,
     image: Image,
 }
@@ -81,31 +87,41 @@ impl Plan {
                 "this node is no controller. Run the command on one, and name a copy of this node's metadata with --from",
             );
         }
+
         let own_dir = [config.metadata_log_dir()];
         let from = if request.from.is_empty() { &own_dir } else { &request.from[..] };
-        let found: Result<Vec<_>, _> = from.iter().map(|dir| Survivor::read(files, dir)).collect();
-        let source = newest(&found?)?.clone();
+        let survivors =
+            from.iter().map(|dir| Survivor::read(files, dir)).collect::<Result<Vec<_>, _>>()?;
+        let source = newest(&survivors)?.clone();
         replacing::check_identity(files, config, &source.cluster_id, request.replace)?;
+
+        // Find out what this node loses when its own metadata is replaced. A corrupt copy counts as
+        // none.
         let dir = replacing::log_dir(config);
-        let own = match MetadataCopy::read(files, &dir) {
+        let own_copy = match MetadataCopy::read(files, &dir) {
             Err(Error::Corrupt(_)) => None,
             read => read?,
         };
-        let is_repeated = own.as_ref().is_some_and(|own| own.is_made_from(&source.copy));
-        let lost = own.as_ref().and_then(|own| machine::loss(own, &source.copy));
-        let abandons = !is_repeated
-            && (lost.is_some()
-                || own.as_ref().is_some_and(|own| own.conflict(&source.copy).is_some()));
-        if let Some(why) = lost
+        let is_repeated = own_copy.as_ref().is_some_and(|own| own.is_made_from(&source.copy));
+        let mut abandons = false;
+        if let Some(own_copy) = &own_copy
             && !is_repeated
-            && !request.replace
         {
-            return refuse(format!("this node's own metadata {why}"));
+            let loss = machine::describe_loss(own_copy, &source.copy);
+            if let Some(why) = &loss
+                && !request.replace
+            {
+                return refuse(format!("this node's own metadata {why}"));
+            }
+            abandons = loss.is_some() || own_copy.conflict(&source.copy).is_some();
         }
-        let named = replacing::highest_named(files, &dir)?;
-        let voters = voters(files, config, request)?;
-        let lane = lane(config, voters.as_deref(), &source.copy);
-        let image = machine::recovered(&source.copy, own.as_ref(), named, &lane)?;
+
+        let highest_named = replacing::highest_named(files, &dir)?;
+        let voters = choose_voters(files, config, request)?;
+        let lane = choose_lane(config, voters.as_deref(), &source.copy);
+        let image =
+            machine::recovered_image(&source.copy, own_copy.as_ref(), highest_named, &lane)?;
+
         let listener = config.controller_listener_name();
         // Nothing here depends on the clock: controllers that recover from one copy must write the same bytes.
         let time = image.provenance.timestamp;
@@ -130,21 +146,28 @@ impl Plan {
         if self.abandons {
             replacing::mark_logs(files, config)?;
         }
+
         let written = self.source.copy.continue_in(files, &dir, self.id, &self.snapshot)?;
         replacing::clear(files, &dir, &written)?;
+
         // An empty disk is formatted last: before that no node starts on it, and begins a history of its own.
-        let me = self.voters.iter().flatten().find(|voter| voter.id == config.node_id());
-        let directory_id = me.map(|me| me.directory_id);
+        let own_voter = self.voters.iter().flatten().find(|voter| voter.id == config.node_id());
+        let directory_id = own_voter.map(|voter| voter.directory_id);
         replacing::name_cluster(files, config, &self.source.cluster_id, directory_id)?;
         Ok(saved)
     }
 
+    /// The plan as a text for the operator.
     fn describe(&self, config: &Config) -> String {
         let name = |id, host: &str, port| format!("{id}@{}", host_port(host, port));
-        let fixed =
-            config.controller_quorum_voters().iter().map(|one| name(one.id, &one.host, one.port));
-        let stored = self.voters.iter().flatten().map(|one| name(one.id, &one.host, one.port));
+        let fixed = config
+            .controller_quorum_voters()
+            .iter()
+            .map(|voter| name(voter.id, &voter.host, voter.port));
+        let stored =
+            self.voters.iter().flatten().map(|voter| name(voter.id, &voter.host, voter.port));
         let voters: Vec<_> = fixed.chain(stored).collect();
+
         let others = match voters.len() {
             1 => {
                 "Recover no other controller: further ones join this one.\n\
@@ -166,40 +189,53 @@ impl Plan {
     }
 }
 
-fn lane(config: &Config, voters: Option<&[InitialVoter]>, source: &MetadataCopy) -> Lane {
+/// Chooses the lane of the recovery.
+///
+/// A single voter takes a random one of its own. Several voters must arrive at the same lane, so
+/// theirs depends only on the voters and on the end of `source`.
+fn choose_lane(config: &Config, voters: Option<&[InitialVoter]>, source: &MetadataCopy) -> Lane {
+    // A dynamic quorum has only directories, and a fixed one only ids.
     let directories =
         BTreeSet::from_iter(voters.into_iter().flatten().map(|voter| voter.directory_id));
     let ids = BTreeSet::from_iter(config.controller_quorum_voters().iter().map(|voter| voter.id));
     if ids.len() + directories.len() == 1 {
-        return Lane::of_one(config.node_id(), checksum(Uuid::random().as_bytes()), directories);
+        return Lane::for_single_voter(
+            config.node_id(),
+            checksum(Uuid::random().as_bytes()),
+            directories,
+        );
     }
-    let epoch = source.end.epoch;
-    let offset = source.end.offset;
-    Lane::of_several(
-        checksum(format!("{ids:?} {directories:?} {epoch} {offset}").as_bytes()),
-        directories,
-    )
+
+    let SnapshotId { epoch, offset } = source.end;
+    let shared = checksum(format!("{ids:?} {directories:?} {epoch} {offset}").as_bytes());
+    Lane::for_several_voters(shared, directories)
 }
 
-/// The sentence about the partitions that wait for brokers which are down; none if there are none.
-fn outage(image: &Image, absent: &[NodeId]) -> Option<String> {
+/// Returns a warning about the partitions that will be offline while the brokers `absent` are down,
+/// or `None` if there are no such partitions.
+fn outage_warning(image: &Image, absent: &[NodeId]) -> Option<String> {
     const NAMED_MAX: usize = 10;
-    let offline = machine::offline(image, absent);
+    let offline = machine::offline_partitions(image, absent);
+    if offline.is_empty() {
+        return None;
+    }
+
     let mut names = Vec::from_iter(offline.iter().take(NAMED_MAX).map(ToString::to_string));
-    names.extend(
-        (offline.len() > NAMED_MAX).then(|| format!("and {} more", offline.len() - NAMED_MAX)),
-    );
+    if offline.len() > NAMED_MAX {
+        names.push(format!("and {} more", offline.len() - NAMED_MAX));
+    }
     let brokers = Vec::from_iter(absent.iter().map(|id| format!("broker {id}"))).join(", ");
-    (!offline.is_empty()).then(|| {
-        format!(
-            "Warning: {brokers} cannot be reached. Until you start each, or hold an unclean election, these partitions will be \
-             offline, even if they take records now: {}.\n",
-            names.join(", ")
-        )
-    })
+    Some(format!(
+        "Warning: {brokers} cannot be reached. Until you start each, or hold an unclean election, these partitions will be \
+         offline, even if they take records now: {}.\n",
+        names.join(", ")
+    ))
 }
 
-fn voters(
+/// Returns the voters of the new quorum as `request` names them, or `None` if the settings do.
+///
+/// This node must be one of them. If its metadata directory has an id, it keeps that id as a voter.
+fn choose_voters(
     files: &dyn Files,
     config: &Config,
     request: &Request,
@@ -220,14 +256,15 @@ fn voters(
             );
         }
     };
-    let mut voters = voters.map_err(replacing::plain)?;
-    let Some(me) = voters.iter_mut().find(|voter| voter.id == config.node_id()) else {
+    let mut voters = voters.map_err(replacing::to_error)?;
+
+    let Some(own_voter) = voters.iter_mut().find(|voter| voter.id == config.node_id()) else {
         return refuse("--initial-controllers does not name this node");
     };
     let stored = MetaProperties::read(files, &config.metadata_log_dir())?;
     match stored.and_then(|stored| stored.directory_id).filter(|id| *id != Uuid::ZERO) {
-        Some(id) if request.standalone => me.directory_id = id,
-        Some(id) if id != me.directory_id => {
+        Some(id) if request.standalone => own_voter.directory_id = id,
+        Some(id) if id != own_voter.directory_id => {
             return refuse(format!(
                 "--initial-controllers must name this node with its directory's id, {id}"
             ));
@@ -248,7 +285,7 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// Checks a request, and changes nothing.
+    /// Checks a request against the disks and the running nodes, and changes nothing.
     ///
     /// # Errors
     /// As for [`Plan::new`], and `Config` if the answers of the controllers forbid it.
@@ -266,11 +303,12 @@ impl Checked {
             );
             return Ok(Self { text, cluster_id, plan: None });
         }
+
         let plan = Plan::new(files, config, request)?;
         let silent = probe::check_gone(config, environment, &plan.source).await?;
         let mut text = plan.describe(config);
         let absent = probe::absent_brokers(config, environment, &plan).await?;
-        text.extend(outage(&plan.image, &absent));
+        text.extend(outage_warning(&plan.image, &absent));
         if !silent.is_empty() {
             // Writing to a string cannot fail.
             let _ = writeln!(

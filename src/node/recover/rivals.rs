@@ -1,5 +1,6 @@
-//! Notices a second quorum of this cluster, as two recoveries make one. Neither has a reason to talk to the other, so
-//! the active controller asks the controllers of its settings which voters they follow.
+//! Notices a second quorum of this cluster, which two separate recoveries would create. Neither
+//! quorum has a reason to talk to the other, so the active controller asks the controllers of its
+//! settings which voters they follow.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,13 +20,15 @@ use vltava_runtime::together::together;
 
 const ASK_EVERY: Duration = Duration::from_secs(3);
 
+/// The directory ids in a list of voters. It is empty if the list cannot be parsed.
 fn directories(voters: &str) -> BTreeSet<Uuid> {
     parse_voters(voters).unwrap_or_default().iter().map(|voter| voter.directory_id).collect()
 }
 
 /// Whether two lists of voters are known, and have none in common.
 pub(super) fn are_apart(voters: &str, others: &str) -> bool {
-    let [voters, others] = [voters, others].map(directories);
+    let voters = directories(voters);
+    let others = directories(others);
     !voters.is_empty() && !others.is_empty() && voters.is_disjoint(&others)
 }
 
@@ -33,15 +36,20 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(name, 16, &Handle::default(), parts.clone(), |parts, watch| Task::new(run(parts), watch))
 }
 
+/// Searches for rivals again and again while this node is the active controller, and reports them
+/// to the log and to the quorum.
 async fn run(parts: Arc<NodeParts>) {
     let pool = pool(&parts.config, &parts.routes.controllers);
-    let mut suspects = BTreeSet::new();
+    let mut earlier_suspects = BTreeSet::new();
     let mut reported = None;
     loop {
         let leads = parts.quorum.leader_and_epoch().leader_id == Some(parts.config.node_id());
-        let found = if leads { find(&parts, &pool).await } else { BTreeSet::new() };
-        // A controller that catches up has old voters for a moment.
-        let rivals = Vec::from_iter(found.intersection(&suspects).map(String::as_str)).join(", ");
+        let suspects = if leads { find_suspects(&parts, &pool).await } else { BTreeSet::new() };
+        // A controller that catches up has old voters for a moment, so a rival must be found twice
+        // in a row.
+        let rivals =
+            Vec::from_iter(suspects.intersection(&earlier_suspects).map(String::as_str)).join(", ");
+
         let problem = (!rivals.is_empty()).then(|| {
             format!("this cluster has another quorum, with the controllers at {rivals}. Hold no election: see \"Two histories\" in docs/recovery.md")
         });
@@ -51,23 +59,27 @@ async fn run(parts: Arc<NodeParts>) {
             tracing::error!("{text}");
         }
         parts.quorum.set_rivals(problem.clone());
-        suspects = found;
+
+        earlier_suspects = suspects;
         reported = problem;
         tokio::time::sleep(ASK_EVERY).await;
     }
 }
 
-async fn find(parts: &NodeParts, pool: &Pool) -> BTreeSet<String> {
-    let own = BTreeSet::from_iter(parts.quorum.voters().iter().map(|voter| voter.key.directory_id));
-    let is_rival = |Answer { cluster_id, report, .. }: Answer| {
-        let others = directories(&report.voters);
-        cluster_id == parts.context.cluster_id
+/// Returns the addresses of the controllers that have a leader in this cluster, but share no voter
+/// with this node's quorum.
+async fn find_suspects(parts: &NodeParts, pool: &Pool) -> BTreeSet<String> {
+    let our_voters =
+        BTreeSet::from_iter(parts.quorum.voters().iter().map(|voter| voter.key.directory_id));
+    let asked = probe::other_controllers(&parts.config).into_iter().map(async |address| {
+        let Answer { cluster_id, report, .. } =
+            membership::ask(pool, &address, ListenerKind::Controller).await.ok()?;
+        let their_voters = directories(&report.voters);
+        let is_suspect = cluster_id == parts.context.cluster_id
             && report.has_leader
-            && !others.is_empty()
-            && others.is_disjoint(&own)
-    };
-    let asked = probe::others(&parts.config).into_iter().map(async |at| {
-        membership::ask(pool, &at, ListenerKind::Controller).await.is_ok_and(is_rival).then_some(at)
+            && !their_voters.is_empty()
+            && their_voters.is_disjoint(&our_voters);
+        is_suspect.then_some(address)
     });
     together(asked).await.into_iter().flatten().collect()
 }

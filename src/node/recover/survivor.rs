@@ -16,9 +16,9 @@ use vltava_raft::copy::MetadataCopy;
 pub struct Survivor {
     /// The directory, as the operator has named it.
     pub path: PathBuf,
-    /// The id of its cluster.
+    /// The id of the cluster, from the `meta.properties` beside the copy.
     pub cluster_id: String,
-    /// Its contents.
+    /// The metadata, as read from the copy's snapshot and log.
     pub copy: MetadataCopy,
 }
 
@@ -46,8 +46,11 @@ impl Survivor {
             Ok(Some(copy)) => copy,
             Err(error) => return Err(error),
         };
-        let outer = path.parent().filter(|_| path.ends_with(&name)).unwrap_or(path);
-        match MetaProperties::read(files, outer)?.and_then(|found| found.cluster_id) {
+
+        // `meta.properties` is beside `__cluster_metadata-0`, but inside a directory that a
+        // recovery has saved.
+        let outer = if path.ends_with(&name) { path.parent().unwrap_or(path) } else { path };
+        match MetaProperties::read(files, outer)?.and_then(|properties| properties.cluster_id) {
             Some(cluster_id) => Ok(Self { path: path.to_owned(), cluster_id, copy }),
             None => refuse(format!(
                 "{} lacks the node's meta.properties, which names the cluster",
@@ -78,15 +81,17 @@ impl fmt::Display for Survivor {
 ///
 /// # Errors
 /// `Config` if they are not all of one history.
-pub fn newest(found: &[Survivor]) -> Result<&Survivor, Error> {
-    let Some(best) = found.iter().max_by_key(|one| (one.copy.end.epoch, one.copy.end.offset))
+pub fn newest(survivors: &[Survivor]) -> Result<&Survivor, Error> {
+    let Some(best) =
+        survivors.iter().max_by_key(|survivor| (survivor.copy.end.epoch, survivor.copy.end.offset))
     else {
         return refuse("no copy can be used");
     };
-    let is_other = |one: &&Survivor| {
-        one.cluster_id != best.cluster_id || one.copy.conflict(&best.copy).is_some()
-    };
-    match found.iter().find(is_other) {
+
+    let with_other_history = survivors.iter().find(|survivor| {
+        survivor.cluster_id != best.cluster_id || survivor.copy.conflict(&best.copy).is_some()
+    });
+    match with_other_history {
         Some(other) => refuse(format!(
             "these copies have different histories; name only the one to keep:\n{best}\n{other}"
         )),

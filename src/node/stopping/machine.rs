@@ -1,9 +1,10 @@
 //! Decides whether a node may stop now: the quorum keeps its majority, and no partition falls below
 //! `min.insync.replicas`. Pure.
 //!
-//! Two nodes must not both count on the other. So a node first claims its stop, then asks the others again, and stops
-//! only if that is safe without all that claim the same. Of two such nodes at least one sees the other's claim. The one
-//! with the higher id then takes its claim back.
+//! Two nodes must not both count on the other. So a node first claims its stop, then asks the
+//! others again, and stops only if that is safe without all the nodes that also claim theirs. Of
+//! two such nodes at least one sees the other's claim. The one with the higher id then takes its
+//! claim back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,7 @@ pub(super) type Peers = BTreeMap<NodeId, Stage>;
 pub(super) struct Partition {
     pub(super) name: String,
     pub(super) isr: Vec<NodeId>,
+    /// The number of replicas, whether in sync or not.
     pub(super) replicas: usize,
     pub(super) min_isr: usize,
 }
@@ -31,6 +33,7 @@ pub(super) struct Partition {
 pub(super) struct Survey {
     /// The other voters; none if this node has no vote.
     pub(super) voters: Option<Peers>,
+    /// The number of all voters, including this node.
     pub(super) voter_count: usize,
     /// The voters that keep up with the leader; none if there is no leader.
     pub(super) caught_up: Option<BTreeSet<NodeId>>,
@@ -43,41 +46,62 @@ pub(super) struct Survey {
 /// The next step of a node that was told to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Take back any claim, and look again after a pause. The text names the obstacle.
+    /// Take back any claim, and survey again after a pause. The text names the obstacle.
     Wait(String),
-    /// Claim the stop, and look again.
+    /// Claim the stop, and survey again.
     Claim,
+    /// Begin the shutdown.
     Stop,
 }
 
 /// The stop rule of one node.
 #[derive(Debug)]
 pub(super) struct Machine {
-    me: NodeId,
+    own_id: NodeId,
+    /// Whether the last step was a claim.
     has_claimed: bool,
     /// Whether another node was seen stopping.
-    has_company: bool,
+    others_are_stopping: bool,
     /// The other voters that were serving at their last answer, with its time.
     serving_voters: BTreeMap<NodeId, Millis>,
     /// The same for brokers.
     serving_brokers: BTreeMap<NodeId, Millis>,
 }
 
-/// Brings the nodes that count as `serving` up to date.
+/// Brings `serving` up to date with the answers of `peers`. A node that does not answer stays for
+/// [`SILENCE_MAX_MS`].
 fn note_serving(serving: &mut BTreeMap<NodeId, Millis>, peers: &Peers, now: Millis) {
-    serving.retain(|id, at| !peers.contains_key(id) && now - *at < SILENCE_MAX_MS);
-    let answering = peers.iter().filter(|(_, stage)| **stage == Stage::Serving);
-    serving.extend(answering.map(|(id, _)| (*id, now)));
+    serving
+        .retain(|id, answered_at| !peers.contains_key(id) && now - *answered_at < SILENCE_MAX_MS);
+    for (id, stage) in peers {
+        if *stage == Stage::Serving {
+            serving.insert(*id, now);
+        }
+    }
+}
+
+/// Whether the node `id` stays up if the claims of the nodes with ids up to `last_claim` succeed.
+fn stays(peers: &Peers, id: NodeId, last_claim: NodeId) -> bool {
+    match peers.get(&id) {
+        Some(Stage::Serving | Stage::Waiting) => true,
+        Some(Stage::Claiming) => id > last_claim,
+        _ => false,
+    }
 }
 
 impl Machine {
-    pub(super) fn new(me: NodeId) -> Self {
-        let serving_voters = BTreeMap::new();
-        let serving_brokers = BTreeMap::new();
-        Self { me, has_claimed: false, has_company: false, serving_voters, serving_brokers }
+    pub(super) fn new(own_id: NodeId) -> Self {
+        Self {
+            own_id,
+            has_claimed: false,
+            others_are_stopping: false,
+            serving_voters: BTreeMap::new(),
+            serving_brokers: BTreeMap::new(),
+        }
     }
 
-    /// Takes in a survey that began after the last step was shown to others.
+    /// Takes a survey that began after the last step was shown to other nodes, and returns the next
+    /// step.
     pub(super) fn step(&mut self, survey: &Survey, now: Millis) -> Step {
         note_serving(
             &mut self.serving_voters,
@@ -86,51 +110,60 @@ impl Machine {
         );
         note_serving(&mut self.serving_brokers, &survey.brokers, now);
         let mut peers = survey.voters.iter().flatten().chain(&survey.brokers);
-        self.has_company |= peers.any(|(_, stage)| *stage != Stage::Serving);
+        self.others_are_stopping |= peers.any(|(_, stage)| *stage != Stage::Serving);
+
         let step = match self.obstacle(survey, NodeId::MAX) {
             None if self.has_claimed => Step::Stop,
             None => Step::Claim,
-            Some(_) if self.has_claimed && self.obstacle(survey, self.me).is_none() => Step::Claim,
+            // Only the claims of nodes with higher ids are in the way, and those nodes take theirs
+            // back.
+            Some(_) if self.has_claimed && self.obstacle(survey, self.own_id).is_none() => {
+                Step::Claim
+            }
             Some(why) => Step::Wait(why),
         };
         self.has_claimed = step == Step::Claim;
         step
     }
 
-    /// The harm of a stop, if the claims of nodes up to the id `claims` succeed.
-    fn obstacle(&self, survey: &Survey, claims: NodeId) -> Option<String> {
-        let stays = |peers: &Peers, id: NodeId| match peers.get(&id) {
-            Some(Stage::Serving | Stage::Waiting) => true,
-            Some(Stage::Claiming) => id > claims,
-            _ => false,
-        };
+    /// Describes the harm of stopping this node, if the claims of the nodes with ids up to
+    /// `last_claim` succeed too. Returns `None` if stopping is safe.
+    fn obstacle(&self, survey: &Survey, last_claim: NodeId) -> Option<String> {
         // If all nodes of a role are told to stop, nobody means to keep them available.
-        let is_ending = self.has_company || survey.caught_up.is_none();
-        let voters =
-            survey.voters.as_ref().filter(|_| !is_ending || !self.serving_voters.is_empty());
-        let are_needed = !is_ending || !self.serving_brokers.is_empty();
-        let partitions = if are_needed { &survey.partitions[..] } else { &[] };
+        let cluster_may_be_stopping = self.others_are_stopping || survey.caught_up.is_none();
+        let protects_quorum = !cluster_may_be_stopping || !self.serving_voters.is_empty();
+        let protects_partitions = !cluster_may_be_stopping || !self.serving_brokers.is_empty();
+        let voters = if protects_quorum { survey.voters.as_ref() } else { None };
+        let partitions = if protects_partitions { &survey.partitions[..] } else { &[] };
+
         let Some(caught_up) = &survey.caught_up else {
             let is_needed = voters.is_some() || !partitions.is_empty();
             return is_needed.then(|| "there is no active controller".to_owned());
         };
-        // One or two voters never have one to spare.
+
+        // A quorum of one or two voters never has one to spare, so waiting helps only if it is
+        // about to grow.
         if let Some(voters) = voters
             && (survey.voter_count > 2 || survey.is_growing)
         {
-            let left = caught_up.iter().filter(|id| stays(voters, **id)).count();
+            let left = caught_up.iter().filter(|id| stays(voters, **id, last_claim)).count();
             if left <= survey.voter_count / 2 {
                 let count = survey.voter_count;
                 return Some(format!("the quorum would keep only {left} of its {count} voters"));
             }
         }
-        partitions.iter().find_map(|Partition { name, isr, replicas, min_isr }| {
-            let left = isr.iter().filter(|id| stays(&survey.brokers, **id)).count();
-            // No wait gives a partition more replicas than it has.
+
+        for Partition { name, isr, replicas, min_isr } in partitions {
+            let left = isr.iter().filter(|id| stays(&survey.brokers, **id, last_claim)).count();
+            // Waiting cannot give a partition more replicas than it has besides this one.
             let needed = (*min_isr).min(replicas.saturating_sub(1));
-            (left < needed)
-                .then(|| format!("{name} would keep {left} replicas in sync, and needs {needed}"))
-        })
+            if left < needed {
+                return Some(format!(
+                    "{name} would keep {left} replicas in sync, and needs {needed}"
+                ));
+            }
+        }
+        None
     }
 }
 

@@ -32,6 +32,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a stopping broker waits for an active controller to take its leaderships.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
+/// The answer of each node that was asked, or the reason why there is none.
 type Answers = BTreeMap<NodeId, Result<Answer, String>>;
 
 /// Waits until stopping is safe, or the time is over.
@@ -42,23 +43,25 @@ pub(super) async fn await_safety(parts: &NodeParts) {
     }
 }
 
+/// Surveys the cluster until the [`Machine`] allows this node to stop. Meanwhile it shows other
+/// nodes whether this one waits, or claims its stop.
 async fn await_turn(parts: &NodeParts) {
-    let show = |stage| *parts.context.stage.lock() = stage;
     let controllers = pool(&parts.config, &parts.routes.controllers);
     let brokers = pool(&parts.config, &parts.routes.brokers);
     let mut machine = Machine::new(parts.config.node_id());
     let mut log_at = Instant::now();
-    show(Stage::Waiting);
+
+    *parts.context.stage.lock() = Stage::Waiting;
     loop {
         let survey = survey(parts, &controllers, &brokers).await;
         match machine.step(&survey, parts.clock.monotonic()) {
             Step::Stop => return,
             Step::Claim => {
-                show(Stage::Claiming);
+                *parts.context.stage.lock() = Stage::Claiming;
                 sleep(CLAIM_PAUSE).await;
             }
             Step::Wait(why) => {
-                show(Stage::Waiting);
+                *parts.context.stage.lock() = Stage::Waiting;
                 if Instant::now() >= log_at {
                     tracing::info!(
                         why,
@@ -87,66 +90,102 @@ pub(super) async fn leaderless(parts: &NodeParts) {
     }
 }
 
-/// Asks the peers first, and reads the metadata last. In the other order, a peer that has restarted meanwhile would
-/// seem to be both serving and in sync.
+/// Collects what the [`Machine`] needs to know about the other nodes and the partitions.
+///
+/// It asks the peers first, and reads the metadata last. In the other order, a peer that has
+/// restarted meanwhile would seem to be both serving and in sync.
 async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>) -> Survey {
     let config = &parts.config;
     let image = parts.image.load_full();
-    let me = config.node_id();
+    let own_id = config.node_id();
     let voters = parts.quorum.voters();
-    let has_vote = voters.get(me).is_some() && !parts.quorum.is_joining();
+    let has_vote = voters.get(own_id).is_some() && !parts.quorum.is_joining();
+
+    // Only a voter asks the other controllers. Those that are not voters matter only to a quorum of
+    // one or two, which they may be about to join.
     let listener = config.controller_listener_name();
-    let registered =
-        image.cluster.controllers.values().filter(|_| voters.len() <= 2).filter_map(|one| {
-            one.endpoint(&listener).map(|at| (one.id, host_port(&at.host, at.port)))
-        });
-    let voting = voters.iter().filter_map(|voter| {
-        voter.at(&listener).map(|at| (voter.key.id, host_port(&at.host, at.port)))
-    });
-    let mut of_controllers = registered.chain(voting).collect_map();
-    of_controllers.retain(|id, _| has_vote && *id != me);
+    let mut controller_addresses = BTreeMap::new();
+    if voters.len() <= 2 {
+        for controller in image.cluster.controllers.values() {
+            if let Some(endpoint) = controller.endpoint(&listener) {
+                controller_addresses
+                    .insert(controller.id, host_port(&endpoint.host, endpoint.port));
+            }
+        }
+    }
+    for voter in voters.iter() {
+        if let Some(endpoint) = voter.at(&listener) {
+            controller_addresses.insert(voter.key.id, host_port(&endpoint.host, endpoint.port));
+        }
+    }
+    controller_addresses.retain(|id, _| has_vote && *id != own_id);
+
+    // Only a broker asks the other brokers.
     let listener = config.inter_broker_listener_name();
-    let others = image.cluster.alive_brokers().filter(|one| config.is_broker() && one.id != me);
-    let of_brokers = others
-        .filter_map(|one| one.endpoint(&listener).map(|at| (one.id, host_port(&at.host, at.port))));
-    let (of_controllers, of_brokers) = tokio::join!(
-        ask_members(controllers, ListenerKind::Controller, of_controllers),
-        ask_members(brokers, ListenerKind::Broker, of_brokers),
+    let broker_addresses = image
+        .cluster
+        .alive_brokers()
+        .filter(|broker| config.is_broker() && broker.id != own_id)
+        .filter_map(|broker| {
+            let endpoint = broker.endpoint(&listener)?;
+            Some((broker.id, host_port(&endpoint.host, endpoint.port)))
+        });
+
+    let (controller_answers, broker_answers) = tokio::join!(
+        ask_members(controllers, ListenerKind::Controller, controller_addresses),
+        ask_members(brokers, ListenerKind::Broker, broker_addresses),
     );
-    let caught_up = caught_up(parts, controllers).await;
+    let caught_up = caught_up_voters(parts, controllers).await;
+
+    // The voters may have changed while the peers were asked.
     let voters = parts.quorum.voters();
-    let mut voting = peers(parts, &of_controllers, |answer| !answer.report.is_joining);
-    voting.retain(|id, _| voters.get(*id).is_some());
+    let mut other_voters =
+        peer_stages(parts, &controller_answers, |answer| !answer.report.is_joining);
+    other_voters.retain(|id, _| voters.get(*id).is_some());
     Survey {
-        voters: has_vote.then_some(voting),
+        voters: has_vote.then_some(other_voters),
         voter_count: voters.len(),
         caught_up,
-        is_growing: of_controllers.values().flatten().any(|answer| answer.report.is_joining),
-        brokers: peers(parts, &of_brokers, |_| true),
-        partitions: partitions(parts, &parts.image.load()),
+        is_growing: controller_answers.values().flatten().any(|answer| answer.report.is_joining),
+        brokers: peer_stages(parts, &broker_answers, |_| true),
+        partitions: in_sync_partitions(parts, &parts.image.load()),
     }
 }
 
 /// The stages of the nodes of this cluster whose answer `counts`.
-fn peers(parts: &NodeParts, answers: &Answers, counts: fn(&Answer) -> bool) -> Peers {
-    let answers = answers
+fn peer_stages(parts: &NodeParts, answers: &Answers, counts: fn(&Answer) -> bool) -> Peers {
+    answers
         .iter()
         .filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)))
-        .filter(|(_, one)| one.cluster_id == parts.cluster_id && counts(one));
-    answers.map(|(id, answer)| (id, answer.report.stage.clone())).collect_map()
+        .filter(|(_, answer)| answer.cluster_id == parts.cluster_id && counts(answer))
+        .map(|(id, answer)| (id, answer.report.stage.clone()))
+        .collect_map()
 }
 
-/// The voters that keep up with the leader, once this node has the metadata that the leader has committed.
-async fn caught_up(parts: &NodeParts, controllers: &Pool) -> Option<BTreeSet<NodeId>> {
-    let (host, port) = parts.quorum.leader_address().filter(|_| parts.quorum.hears_leader())?;
+/// Asks the quorum's leader which voters keep up with it, and waits until this node has the
+/// metadata that the leader has committed.
+///
+/// Returns `None` if no leader answers, or if the metadata does not arrive in time.
+async fn caught_up_voters(parts: &NodeParts, controllers: &Pool) -> Option<BTreeSet<NodeId>> {
+    let (host, port) = parts.quorum.leader_address()?;
+    if !parts.quorum.hears_leader() {
+        return None;
+    }
     let response = controllers.ask(&host_port(&host, port), &quorum::request()).await.ok()?;
     let described = response.topics.first()?.partitions.first()?;
     let committed = described.high_watermark;
     if described.error_code != 0 || committed < 0 {
         return None;
     }
-    let mut shown = parts.context.shown.subscribe();
-    drop(timeout(METADATA_MAX, shown.wait_for(|last| *last >= committed - 1)).await.ok()?);
+
+    let mut published_offset = parts.context.shown.subscribe();
+    drop(
+        timeout(METADATA_MAX, published_offset.wait_for(|last| *last >= committed - 1))
+            .await
+            .ok()?,
+    );
+
+    // A voter keeps up if it was caught up at most a fetch timeout before the latest one was.
     let voters = &described.current_voters;
     let latest = voters.iter().map(|voter| voter.last_caught_up_timestamp).max()?;
     let since = latest.saturating_sub(parts.config.controller_quorum_fetch_timeout_ms().into());
@@ -155,15 +194,20 @@ async fn caught_up(parts: &NodeParts, controllers: &Pool) -> Option<BTreeSet<Nod
 }
 
 /// The partitions for which this node is in sync.
-fn partitions(parts: &NodeParts, image: &Image) -> Vec<Partition> {
-    let me = parts.config.node_id();
-    let usual = parts.current.load().min_insync_replicas();
-    let mut found = Vec::new();
+fn in_sync_partitions(parts: &NodeParts, image: &Image) -> Vec<Partition> {
+    let own_id = parts.config.node_id();
+    let default_min_isr = parts.current.load().min_insync_replicas();
+    let mut partitions = Vec::new();
     for topic in image.topics.iter() {
-        let own = image.configs.topic(&topic.name).and_then(|all| all.get("min.insync.replicas"));
-        let min_isr = own.and_then(|value| value.trim().parse().ok()).unwrap_or(usual);
-        for (number, state) in topic.partitions.iter().filter(|(_, state)| state.is_in_sync(me)) {
-            found.push(Partition {
+        let min_isr = image
+            .configs
+            .topic(&topic.name)
+            .and_then(|overrides| overrides.get("min.insync.replicas"))
+            .and_then(|value| value.trim().parse().ok())
+            .unwrap_or(default_min_isr);
+        for (number, state) in topic.partitions.iter().filter(|(_, state)| state.is_in_sync(own_id))
+        {
+            partitions.push(Partition {
                 name: format!("{}-{number}", topic.name),
                 isr: state.isr.clone(),
                 replicas: state.replicas.len(),
@@ -171,5 +215,5 @@ fn partitions(parts: &NodeParts, image: &Image) -> Vec<Partition> {
             });
         }
     }
-    found
+    partitions
 }

@@ -83,7 +83,8 @@ fn a_client_that_reads_no_responses_gets_few_requests_started() {
             for _ in 0..50 {
                 other.send(&MetadataRequest::default(), 9).await.expect("an answer");
             }
-            (before, begun) = (begun, described(node).await);
+            before = begun;
+            begun = described(node).await;
         }
         assert!(begun < 20, "{begun}");
         // A client that reads in the end gets every answer.

@@ -11,7 +11,6 @@ use vltava_broker::in_sync_actor::{InSync, InSyncSpec};
 use vltava_broker::lifecycle::Settings as LifecycleSettings;
 use vltava_broker::lifecycle_actor::{LifecycleActor, LifecycleSpec};
 use vltava_client::identity;
-use vltava_metadata::cluster::VersionRange;
 use vltava_metadata::support;
 use vltava_protocol::types::{Millis, Uuid};
 use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Feature};
@@ -50,6 +49,7 @@ pub(crate) fn in_sync(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(name, 65_536, &parts.context.in_sync, spec, InSync::new)
 }
 
+/// The actor that registers the broker and sends its heartbeats.
 pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
     let config = &parts.config;
     let spec = LifecycleSpec {
@@ -93,25 +93,30 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
 /// The broker epoch of the last process, if it closed all log directories cleanly. Otherwise records may be missing,
 /// and the controller must not treat this broker's replicas as complete (KIP-966).
 pub(crate) fn previous_epoch(parts: &NodeParts) -> Option<i64> {
-    let own = parts.config.log_dirs();
-    let dirs = parts.logs.dirs().iter().filter(|dir| own.iter().any(|one| one == dir.path()));
-    let mut epochs = dirs.map(|dir| dir.previous_broker_epoch());
+    let log_dirs = parts.config.log_dirs();
+    let mut epochs = parts
+        .logs
+        .dirs()
+        .iter()
+        .filter(|dir| log_dirs.iter().any(|path| path == dir.path()))
+        .map(|dir| dir.previous_broker_epoch());
     let first = epochs.next()??;
     epochs.all(|epoch| epoch == Some(first)).then_some(first)
 }
 
+/// The parts of the broker's registration that stay the same while the process runs.
 fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
-    let feature = |(name, range): (&str, VersionRange)| Feature {
+    let features = support::registered(&parts.config).map(|(name, range)| Feature {
         name: name.to_owned(),
         min_supported_version: range.min,
         max_supported_version: range.max,
         ..Default::default()
-    };
+    });
     BrokerRegistrationRequest {
         broker_id: parts.config.node_id(),
         cluster_id: parts.cluster_id.clone(),
         incarnation_id: parts.incarnation_id,
-        features: support::registered(&parts.config).map(feature).collect(),
+        features: features.collect(),
         rack: parts.config.broker_rack().map(str::to_owned),
         log_dirs: parts.features.broker.directory_ids.clone(),
         unknown_tags: identity::mark(),

@@ -33,34 +33,48 @@ impl Console {
         Ok(Some(Self { endpoint: Endpoint { socket, tls: tls.map(Arc::new) }, gate }))
     }
 
-    /// The login check and the certificate of the console.
+    /// Loads the login check and the certificate of the console, if it is enabled.
     pub(crate) fn protect(config: &Config) -> Result<Protected<Gate>, Error> {
         if config.console_listener().is_none() {
             return Ok(None);
         }
         let gate = Gate::load(config).map_err(Error::Config)?;
+
         let setting = |key: &str| match key {
             // Browsers are asked for a client certificate only if this is set for the console itself.
             "ssl.client.auth" => config.only_of_listener("console", key),
             _ => config.of_listener("console", None, key),
         };
-        let has_tls = config.console_security_protocol() == "SSL";
-        let tls = has_tls.then(|| tls::Server::load(&setting)).transpose().map_err(|why| {
-            Error::Config(format!("cannot set up TLS or logins for the console: {why}"))
-        })?;
+        let tls = if config.console_security_protocol() == "SSL" {
+            Some(tls::Server::load(&setting).map_err(|why| {
+                Error::Config(format!("cannot set up TLS or logins for the console: {why}"))
+            })?)
+        } else {
+            None
+        };
         Ok(Some((gate, tls)))
     }
 }
 
 /// The listener of `console.listener`.
 pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let console = parts.features.console.as_ref();
-    let Console { endpoint, gate } =
-        console.expect("the tree has this child only if the listener is bound");
+    let Console { endpoint, gate } = parts
+        .features
+        .console
+        .as_ref()
+        .expect("the tree has this child only if the listener is bound");
     let own_host = parts.config.console_listener().map(|(host, _)| host.to_owned());
-    let named = parts.config.console_host_names().iter().cloned().chain(gate.sign_on_host());
+    let host_names = parts
+        .config
+        .console_host_names()
+        .iter()
+        .cloned()
+        .chain(gate.sign_on_host())
+        .chain(own_host)
+        .collect();
     let users_of = gate.needs_login().then_some(&*gate.listener);
-    let spec = endpoint.spec(parts, users_of, named.chain(own_host).collect());
+    let spec = endpoint.spec(parts, users_of, host_names);
+
     let gate = gate.clone();
     let status = parts.status.clone();
     let route = parts.routes.brokers.clone();
@@ -72,21 +86,22 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     })
 }
 
-/// Refuses to ask for passwords that others on the network could read.
+/// Refuses a console at `address` that would ask for passwords which others on the network could
+/// read. Warns if they can reach it without a login.
 pub(crate) fn check_exposure(
     config: &Config,
     address: SocketAddr,
     needs_login: bool,
 ) -> Result<(), Error> {
-    let is_open = !address.ip().is_loopback();
+    let is_exposed = !address.ip().is_loopback();
     let is_plain = config.console_security_protocol() != "SSL";
-    if is_open && is_plain && needs_login && !config.console_plaintext_passwords() {
+    if is_exposed && is_plain && needs_login && !config.console_plaintext_passwords() {
         return Err(Error::Config(format!(
             "console.listener: browsers would send passwords to {address} in clear text. Set \
              console.security.protocol=SSL, or console.plaintext.passwords=true to allow it"
         )));
     }
-    if is_open && !needs_login {
+    if is_exposed && !needs_login {
         tracing::warn!(%address, "the console is open to anyone who can reach it: the broker has no users");
     }
     Ok(())

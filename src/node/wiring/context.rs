@@ -1,4 +1,5 @@
-//! The context of the handlers of requests, with the values that it shares with the node's actors.
+//! Builds the context of the request handlers, with the values that it shares with the node's
+//! actors.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::share;
+use super::share::{self, Services};
 use super::tiering::Opened;
 use crate::connections::{self, Routes};
 use vltava_config::Config;
@@ -36,33 +37,47 @@ use vltava_requests::api::schemas;
 use vltava_runtime::supervision::Handle;
 use vltava_security::authorizer::Authorizer;
 
+/// What a node has stored: the id of its cluster, its log directories, and its tiered storage.
+#[derive(Clone, Copy)]
+pub(crate) struct Stored<'a> {
+    pub(crate) cluster_id: &'a str,
+    pub(crate) logs: &'a Arc<LogManager>,
+    pub(crate) remote: Option<&'a Opened>,
+}
+
+/// Builds the context, with an empty metadata image and no replicas yet. It opens no connection.
 pub(crate) fn build(
     config: &Arc<Config>,
-    (cluster_id, logs, remote): (&str, &Arc<LogManager>, Option<&Opened>),
+    stored: Stored<'_>,
     controller: &Handle<Controller>,
-    (clock, routes): (&Clock, &Routes),
+    clock: &Clock,
+    routes: &Routes,
     policy: Option<Arc<Policy>>,
 ) -> Arc<Context> {
+    let Stored { cluster_id, logs, remote } = stored;
+    let node_id = config.node_id();
     let current = Arc::new(ArcSwap::new(config.clone()));
     let image = Arc::<ArcSwap<Image>>::default();
     let quorum = Quorum::default();
     let metrics = metrics(config);
-    let partitions = partition_table(remote, cluster_id, &current, (clock, &metrics));
+    let partitions = partition_table(remote, cluster_id, &current, clock, &metrics);
     let share_coordinator = share::coordinator(&current, clock, &metrics);
+
+    // The parts of share groups create topics through the context that holds them.
     Arc::new_cyclic(|context| {
         let peers = || connections::to_brokers(&current, &image, routes);
-        let cluster = (config.node_id(), &image);
-        let sources = (&current, &image);
-        let keeper = share::persister(cluster, &share_coordinator, context, peers);
+        let share_persister = share::persister(node_id, &image, &share_coordinator, context, peers);
+        let services = Services { config: &current, image: &image, clock, metrics: &metrics };
         let share_partitions =
-            share::partitions(context, &partitions, sources, &keeper, (clock, &metrics), peers());
+            share::partitions(context, &partitions, services, &share_persister, peers());
+
         Context {
-            node_id: config.node_id(),
+            node_id,
             cluster_id: cluster_id.to_owned(),
             stage: Mutex::default(),
             clock: clock.clone(),
             shown: Arc::new(watch::Sender::new(-1)),
-            comparer: Some(Comparer::new(cluster.0, partitions.clone(), logs.clone(), peers())),
+            comparer: Some(Comparer::new(node_id, partitions.clone(), logs.clone(), peers())),
             partitions,
             logs: Some(logs.clone()),
             mover: Handle::default(),
@@ -80,7 +95,7 @@ pub(crate) fn build(
             groups: Shards::default(),
             transactions: Shards::default(),
             share_partitions,
-            share_persister: keeper,
+            share_persister,
             share_coordinator,
             producer_ids: ProducerIds::new(logs),
             refused_batches: Default::default(),
@@ -113,7 +128,8 @@ fn partition_table(
     remote: Option<&Opened>,
     cluster_id: &str,
     config: &Arc<ArcSwap<Config>>,
-    (clock, metrics): (&Clock, &Arc<Metrics>),
+    clock: &Clock,
+    metrics: &Arc<Metrics>,
 ) -> Arc<PartitionTable> {
     let tier = remote.map(|remote| remote.tier(cluster_id, config, clock, metrics));
     Arc::new(PartitionTable::new(tier, Deletions::new(config.clone())))
@@ -126,8 +142,8 @@ fn history(config: &Config, cluster_id: &str, clock: &Clock) -> Arc<History> {
 
 fn metrics(config: &Config) -> Arc<Metrics> {
     let metrics = Metrics::new();
-    if let Ok(most) = usize::try_from(config.metrics_series_max()) {
-        metrics.series_max.get_or_init(|| most);
+    if let Ok(series_max) = usize::try_from(config.metrics_series_max()) {
+        metrics.series_max.get_or_init(|| series_max);
     }
     metrics
 }
@@ -142,9 +158,9 @@ fn fetch_sessions(config: &Config) -> FetchSessions {
 
 fn quotas(config: &Config) -> Arc<Quotas> {
     let quotas = Quotas::new(quota_settings(config));
-    if let Some(given) = config.static_quotas() {
-        let limits = [given.produce, given.fetch, given.request];
-        quotas.share(SharedLimits { limits, excluded: given.excluded });
+    if let Some(settings) = config.static_quotas() {
+        let limits = [settings.produce, settings.fetch, settings.request];
+        quotas.share(SharedLimits { limits, excluded: settings.excluded });
     }
     quotas
 }
@@ -160,7 +176,8 @@ fn quota_settings(config: &Config) -> vltava_quotas::QuotaSettings {
     }
 }
 
-/// The store for the metrics that clients push, where `client.telemetry.series.max` gives it room.
+/// The store for the metrics that clients push, or `None` if `client.telemetry.series.max` gives it
+/// no room.
 fn telemetry(config: &Config) -> Option<Arc<Telemetry>> {
     let series_max = usize::try_from(config.client_telemetry_series_max()).unwrap_or(0);
     let push_bytes_max = usize::try_from(config.telemetry_max_bytes()).unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::listeners::with_ports;
+use super::listeners::{Advertised, resolve_addresses};
 use super::{MAILBOX, child, seed};
 use crate::connections::controller_client;
 use crate::parts::NodeParts;
@@ -12,7 +12,6 @@ use vltava_config::Config;
 use vltava_controller::actor::{Controller, ControllerSpec};
 use vltava_controller::machine::Settings;
 use vltava_log::manager::LogManager;
-use vltava_metadata::cluster::VersionRange;
 use vltava_metadata::{bootstrap, support};
 use vltava_protocol::error::Error;
 use vltava_protocol::wire::messages::controller_registration::{
@@ -29,6 +28,7 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
+    /// Reads the first records that formatting has left in the metadata directory.
     pub(super) fn read(
         actor: Handle<Controller>,
         config: &Config,
@@ -54,28 +54,31 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     Controller::child(spec, &parts.features.controller.actor).named(name)
 }
 
+/// The actor that registers this controller, with its listeners and features, at the active
+/// controller.
 pub(crate) fn registrar(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let listeners = with_ports(&parts.bound, parts.config.advertised_controller_listeners());
-    let listener = |(name, host, port, security_protocol)| Listener {
-        name,
-        host,
-        port,
-        security_protocol,
-        ..Default::default()
-    };
-    let feature = |(name, range): (&str, VersionRange)| Feature {
+    let listeners = resolve_addresses(&parts.bound, parts.config.advertised_controller_listeners())
+        .map(|Advertised { name, host, port, security_protocol }| Listener {
+            name,
+            host,
+            port,
+            security_protocol,
+            ..Default::default()
+        });
+    let features = support::registered(&parts.config).map(|(name, range)| Feature {
         name: name.to_owned(),
         min_supported_version: range.min,
         max_supported_version: range.max,
         ..Default::default()
-    };
+    });
+
     let spec = RegistrarSpec {
         registration: ControllerRegistrationRequest {
             controller_id: parts.config.node_id(),
             incarnation_id: parts.incarnation_id,
             zk_migration_ready: false,
-            listeners: listeners.map(listener).collect(),
-            features: support::registered(&parts.config).map(feature).collect(),
+            listeners: listeners.collect(),
+            features: features.collect(),
             unknown_tags: identity::mark(),
         },
         controller: controller_client(parts),

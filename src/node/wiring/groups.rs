@@ -13,21 +13,29 @@ use vltava_protocol::types::{OFFSETS_TOPIC, Uuid};
 use vltava_protocol::undo::Cause;
 use vltava_runtime::supervision::Child;
 
+/// The manager of the group coordinator's shards.
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let settings = live_settings(&parts.current, GroupSettings::of);
     let metrics = parts.context.metrics.groups.clone();
     let member_count = MemberCount::default();
     let events = parts.context.history.recorder.clone();
-    let place = (OFFSETS_TOPIC, &parts.context.groups);
-    let note = notes::keeper(parts, OFFSETS_TOPIC);
-    let keep: Keep = Arc::new(move |group, lost| note(group, Cause::Offsets(lost)));
-    shards::manager(parts, (name, &parts.features.groups), place, move |image| {
-        let randomness = Box::new(|| *Uuid::random().as_bytes());
-        GroupMachine::new(settings(), image.clone(), randomness)
-            .with_live_settings(settings.clone())
-            .with_metrics(metrics.clone())
-            .with_recorder(events.clone())
-            .with_keeper(keep.clone())
-            .with_member_count(member_count.for_another_shard())
-    })
+    let write_note = notes::writer(parts, OFFSETS_TOPIC);
+    let keep: Keep = Arc::new(move |group, lost| write_note(group, Cause::Offsets(lost)));
+
+    shards::manager(
+        parts,
+        name,
+        &parts.features.groups,
+        OFFSETS_TOPIC,
+        &parts.context.groups,
+        move |image| {
+            let randomness = Box::new(|| *Uuid::random().as_bytes());
+            GroupMachine::new(settings(), image.clone(), randomness)
+                .with_live_settings(settings.clone())
+                .with_metrics(metrics.clone())
+                .with_recorder(events.clone())
+                .with_keeper(keep.clone())
+                .with_member_count(member_count.for_another_shard())
+        },
+    )
 }

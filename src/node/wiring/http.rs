@@ -28,7 +28,10 @@ impl Endpoint {
         Some(format!("{scheme}://{}", host_port(&host, address.port())))
     }
 
-    /// The specification of an HTTP listener that accepts the users of the broker listener `users_of`.
+    /// The specification of an HTTP listener on this endpoint.
+    ///
+    /// It accepts the users of the broker listener called `users_of`. That listener is looked up at
+    /// each use, because listeners can change while the node runs.
     pub(super) fn spec(
         &self,
         parts: &NodeParts,
@@ -39,8 +42,14 @@ impl Endpoint {
             let bound = parts.bound.clone();
             let name = name.to_owned();
             Arc::new(move || {
-                let bound = bound.lock();
-                Some(bound.iter().find(|one| one.listener.name == name)?.security.load_full())
+                let listeners = bound.lock();
+                Some(
+                    listeners
+                        .iter()
+                        .find(|bound| bound.listener.name == name)?
+                        .security
+                        .load_full(),
+                )
             })
         });
         HttpListenerSpec {

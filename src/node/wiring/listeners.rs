@@ -25,7 +25,8 @@ pub(crate) struct Parts {
     pub(super) manager: Handle<Listeners>,
     pub(crate) limits: Arc<ConnectionLimits>,
     pub(crate) rehearsal: Arc<Rehearsal>,
-    /// Those who have refused the latest dynamic security settings, each with the reason.
+    /// The parts of the node that have refused the latest dynamic security settings, each with its
+    /// reason.
     pub(crate) refusals: Mutex<Vec<(String, String)>>,
 }
 
@@ -47,16 +48,19 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
 
 /// The actor of the listener called `name`, which is bound.
 pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let bound = parts.bound.lock();
-    let bound = bound.iter().find(|bound| bound.listener.name == name);
-    child_of(parts, bound.expect("children are made for bound listeners alone"))
+    let listeners = parts.bound.lock();
+    let bound = listeners.iter().find(|bound| bound.listener.name == name);
+    listener_child(parts, bound.expect("children are made for bound listeners alone"))
 }
 
-pub(crate) fn child_of(parts: &NodeParts, bound: &Bound) -> Child {
+/// Makes the child that accepts the connections of `bound`, and enters the listener's security
+/// settings in the context.
+pub(crate) fn listener_child(parts: &NodeParts, bound: &Bound) -> Child {
     let idle_max_ms =
         u64::try_from(parts.config.connections_max_idle_ms()).unwrap_or(u64::MAX >> 20);
     let security = Arc::downgrade(&bound.security);
     parts.context.listeners.lock().insert(bound.listener.name.clone(), security);
+
     let spec = ListenerSpec {
         name: bound.listener.name.as_str().into(),
         kind: bound.kind,
@@ -85,47 +89,69 @@ fn admission(parts: &NodeParts, kind: ListenerKind) -> watch::Receiver<Admission
 
 /// The listeners that clients are told to connect to.
 pub(super) fn advertised(bound: &Mutex<Vec<Bound>>, config: &Config) -> Vec<Listener> {
-    let listener = |(name, host, port, security_protocol)| Listener {
-        name,
-        host,
-        port,
-        security_protocol,
-        ..Default::default()
-    };
-    let open = |advertised: &vltava_config::Listener| opened(bound, config, advertised);
-    let advertised: Vec<_> = config.advertised_broker_listeners().map(open).collect();
-    with_ports(bound, advertised.iter()).map(listener).collect()
+    let listeners: Vec<_> = config
+        .advertised_broker_listeners()
+        .map(|configured| listener_to_advertise(bound, config, configured))
+        .collect();
+    resolve_addresses(bound, listeners.iter())
+        .map(|Advertised { name, host, port, security_protocol }| Listener {
+            name,
+            host,
+            port,
+            security_protocol,
+            ..Default::default()
+        })
+        .collect()
 }
 
-/// An open listener keeps its address when `listeners` changes. That is the one to advertise, unless
-/// `advertised.listeners` names another.
-fn opened(
+/// Returns the address to advertise for the listener that the settings describe as `configured`.
+///
+/// An open listener keeps its address when `listeners` changes. That address is advertised, unless
+/// `advertised.listeners` is set.
+fn listener_to_advertise(
     bound: &Mutex<Vec<Bound>>,
     config: &Config,
-    advertised: &vltava_config::Listener,
+    configured: &vltava_config::Listener,
 ) -> vltava_config::Listener {
-    let is_own = config.get("advertised.listeners").is_some();
+    if config.get("advertised.listeners").is_some() {
+        return configured.clone();
+    }
     let bound = bound.lock();
-    let open = bound.iter().find(|open| !is_own && open.listener.name == advertised.name);
-    open.map_or(advertised, |open| &open.listener).clone()
+    let open = bound.iter().find(|open| open.listener.name == configured.name);
+    open.map_or(configured, |open| &open.listener).clone()
 }
 
-/// Name, host, port and protocol of listeners. Port 0 becomes the bound port, an empty host the name of this machine.
-pub(super) fn with_ports<'a>(
+/// A listener with an address to which others can connect.
+pub(super) struct Advertised {
+    pub(super) name: String,
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// Kafka's number of the security protocol.
+    pub(super) security_protocol: i16,
+}
+
+/// Makes the addresses of `listeners` usable for others: port 0 becomes the bound port, and a host
+/// that stands for every address becomes the name of this machine.
+pub(super) fn resolve_addresses<'a>(
     bound: &'a Mutex<Vec<Bound>>,
     listeners: impl Iterator<Item = &'a vltava_config::Listener> + 'a,
-) -> impl Iterator<Item = (String, String, u16, i16)> + 'a {
-    listeners.map(|advertised| {
-        let port = match (advertised.port, bound_port(bound, &advertised.name)) {
+) -> impl Iterator<Item = Advertised> + 'a {
+    listeners.map(|listener| {
+        let port = match (listener.port, bound_port(bound, &listener.name)) {
             (0, Some(port)) => port,
             (port, _) => port,
         };
-        let host = if is_anywhere(&advertised.host) {
+        let host = if is_anywhere(&listener.host) {
             host_name().to_owned()
         } else {
-            advertised.host.clone()
+            listener.host.clone()
         };
-        (advertised.name.clone(), host, port, advertised.security_protocol.id())
+        Advertised {
+            name: listener.name.clone(),
+            host,
+            port,
+            security_protocol: listener.security_protocol.id(),
+        }
     })
 }
 
@@ -139,7 +165,8 @@ pub(crate) fn look_up_host_name(config: &Config) {
     }
 }
 
-/// Whether a listener's host stands for every address, so that it is no address to connect to.
+/// Whether a listener's host stands for every address, so that nobody can connect to it by that
+/// name.
 pub(super) fn is_anywhere(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0")
 }

@@ -1,5 +1,5 @@
-//! The actor that asks Vault for the wrapped master keys: for new ones at once, for missing ones soon, and for all of
-//! them from time to time. No log ever waits for it.
+//! The actor that asks Vault to unwrap the master keys: new keys at once, missing keys soon, and
+//! all keys from time to time. No log ever waits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use vltava_network::vault::{Vault, unwrap_keys};
 use vltava_protocol::backoff::Backoff;
 use vltava_runtime::supervision::{Child, DeathWatch, Handle};
 
-/// The time between two looks for work.
+/// The time between two checks whether a key is due.
 const TICK: Duration = Duration::from_millis(250);
 /// The pauses between attempts for keys that Vault has not given.
 const BACKOFF: Backoff = Backoff::new(500, 10_000);
@@ -48,9 +48,10 @@ impl Actor for Unwrapper {
 
 vltava_runtime::stops_at_once!(Unwrapper);
 
+/// Asks Vault for the keys that are due, for ever, and keeps the node's token for Vault valid.
 async fn run(config: Arc<Config>, keys: MasterKeys) {
     let interval = Duration::from_millis(config.vault_refresh_interval_ms().unsigned_abs().into());
-    let mut all_at = Instant::now() + interval;
+    let mut refresh_at = Instant::now() + interval;
     let mut retry_at = Instant::now();
     let mut backoff = BACKOFF;
     loop {
@@ -63,21 +64,26 @@ async fn run(config: Arc<Config>, keys: MasterKeys) {
         if due.iter().all(|key| key.problem.is_none()) {
             backoff.reset();
         }
-        due.retain(|key| now >= all_at || key.is_new || (key.problem.is_some() && now >= retry_at));
-        if now >= all_at {
-            all_at = now + interval;
+
+        if now >= refresh_at {
+            refresh_at = now + interval;
+        } else {
+            // Between two refreshes of all keys, only new keys are due, and failed ones after their
+            // pause.
+            due.retain(|key| key.is_new || (key.problem.is_some() && now >= retry_at));
         }
         if !due.is_empty() {
             ask(&config, &keys, &due).await;
             retry_at = Instant::now() + backoff.next_delay();
         }
+
         if let Ok(vault) = Vault::of(config.originals()) {
             vault.renew_token().await;
         }
     }
 }
 
-/// Asks Vault once for these keys, and passes its answers on.
+/// Asks Vault once for the keys `due`, and passes its answers to `keys`.
 pub(crate) async fn ask(config: &Config, keys: &MasterKeys, due: &[WrappedKey]) {
     let texts: Vec<_> = due.iter().map(|key| key.text.clone()).collect();
     keys.take_answers(due, unwrap_keys(config.originals(), &texts).await);
@@ -93,7 +99,7 @@ fn summary(wrapped: &[WrappedKey]) -> String {
         .unwrap_or_default();
     match wrapped.len() {
         0 => String::new(),
-        all => format!("has {held} of {all} wrapped keys{problem}"),
+        total => format!("has {held} of {total} wrapped keys{problem}"),
     }
 }
 
@@ -103,8 +109,8 @@ pub(crate) fn families(parts: &NodeParts) -> Vec<Family> {
     if wrapped.is_empty() || !parts.config.is_broker() {
         return Vec::new();
     }
-    let samples = |is: fn(&WrappedKey) -> bool| {
-        wrapped.iter().map(move |key| Sample::of("key", &key.name, f64::from(u8::from(is(key)))))
+    let samples = |test: fn(&WrappedKey) -> bool| {
+        wrapped.iter().map(move |key| Sample::of("key", &key.name, f64::from(u8::from(test(key)))))
     };
     vec![
         Family::gauges(

@@ -1,7 +1,8 @@
-//! The wiring of a node, in one file for each feature: its parts that outlive its actors, and the children that
-//! [`crate::tree`] lists.
+//! The wiring of a node, in one file for each feature. A file has the feature's `Parts`, which
+//! outlive its actors, and a function for each child that [`crate::tree`] lists.
 //!
-//! Nothing is started here. A child's specification is made once, and each incarnation of its actor gets a clone.
+//! No actor is started here. A child's specification is made once, and each start of its actor gets
+//! a clone.
 
 pub(crate) mod audit;
 pub(crate) mod broker;
@@ -71,18 +72,34 @@ pub(crate) struct Features {
     tables: Option<tables::Parts>,
 }
 
+/// The places where a node keeps records, opened but not yet in use.
+pub(crate) struct Storage<'a> {
+    pub(crate) logs: &'a LogManager,
+    /// The ids of the log directories that are online.
+    pub(crate) directory_ids: Vec<Uuid>,
+    /// The store of tiered storage, if that is enabled.
+    pub(crate) remote: Option<tiering::Opened>,
+    /// The store and the catalog of Iceberg tables, if they are enabled.
+    pub(crate) tables: Option<tables::Destination>,
+}
+
 impl Features {
-    /// Binds the ports for HTTP, and starts threads when nothing can fail any more.
+    /// Builds the parts of all features. It binds the ports for HTTP, and starts threads only when
+    /// nothing can fail any more.
     pub(crate) fn prepare(
-        (context, controller): (&Context, Handle<Controller>),
-        (logs, directory_ids): (&LogManager, Vec<Uuid>),
-        remote: Option<tiering::Opened>,
-        tables: Option<tables::Destination>,
-        Http { agent, console, registry }: Http,
+        context: &Context,
+        controller: Handle<Controller>,
+        storage: Storage<'_>,
+        http: Http,
         routes: &Routes,
         threads: &mut Threads,
     ) -> Result<Self, Error> {
+        let Storage { logs, directory_ids, remote, tables } = storage;
+        let Http { agent, console, registry } = http;
         let config = &context.config.load_full();
+
+        // The fields are evaluated in this order, and all that can fail come before the first
+        // thread.
         Ok(Self {
             controller: controller::Parts::read(controller, config, logs)?,
             broker: broker::Parts { directory_ids, ..Default::default() },
@@ -97,16 +114,18 @@ impl Features {
             registry: registry::Gateway::prepare(config, registry?)?,
             replicas: replicas::Parts::new(threads.writers(config, logs)),
             quorum: quorum::Parts { host: threads.quorum(config, logs), traffic: Arc::default() },
-            tiering: remote.and_then(|it| it.parts(context, routes, threads.start("tiering"))),
+            tiering: remote
+                .and_then(|opened| opened.into_parts(context, routes, threads.start("tiering"))),
             tables: tables.map(|destination| {
                 context.tables.lake.get_or_init(|| destination.lake.clone());
-                (destination, threads.start_yielding("tables"))
+                tables::Parts { destination, thread: threads.start_yielding("tables") }
             }),
         })
     }
 }
 
-/// A child on its supervisor's thread, which `new` makes from a clone of `spec` at each start.
+/// Makes a child that runs on its supervisor's thread. At each start, `new` makes its actor from a
+/// clone of `spec`. `mailbox` is the capacity of its mailbox.
 pub(crate) fn child<S, A>(
     name: &str,
     mailbox: usize,

@@ -1,4 +1,5 @@
-//! Writes the notes of coordinators to the disk for `vltava undo`, one at a time.
+//! Writes notes to the disk, one at a time, in which coordinators keep what `vltava undo` needs to
+//! restore.
 
 use std::sync::{Arc, Weak};
 
@@ -15,9 +16,12 @@ use vltava_runtime::task;
 /// The most notes that wait for the disk.
 const WAITING_MAX: usize = 16_384;
 
-/// Takes notes for the coordinators of an internal topic, each with a key of its shard. The result lives while the
-/// note waits.
-pub(super) fn keeper(
+/// Returns the function with which the coordinator of the internal `topic` has a note written.
+///
+/// The function takes a key, such as a group's id, which selects the partition with which the note
+/// is kept. It returns at once. The reference that it returns can be upgraded for as long as the
+/// note waits for the disk.
+pub(super) fn writer(
     parts: &NodeParts,
     topic: &'static str,
 ) -> impl Fn(&str, Cause) -> Weak<()> + use<> {
@@ -26,41 +30,52 @@ pub(super) fn keeper(
     let clock = parts.clock.clone();
     let config = parts.current.clone();
     let image = parts.image.clone();
-    let waiting = Arc::new(Semaphore::new(WAITING_MAX));
+    let queue = Arc::new(Semaphore::new(WAITING_MAX));
     let turn = Arc::new(Semaphore::new(1));
+
     move |key, cause| {
         if config.load().undo_window_ms() == 0 {
             return Weak::new();
         }
-        let partitions = image.load().topics.by_name(topic).map_or(1, |it| it.partitions.len());
+
+        let partitions =
+            image.load().topics.by_name(topic).map_or(1, |topic| topic.partitions.len());
         let replica = table.find(&TopicPartition::new(topic, partition_for(key, partitions)));
         let now = table.deletions().stamp(&clock);
-        let Some((replica, place)) = replica.zip(waiting.clone().try_acquire_owned().ok()) else {
+        let Some((replica, place_in_queue)) = replica.zip(queue.clone().try_acquire_owned().ok())
+        else {
             table.miss_note(after_deletions(&image.load(), now));
             tracing::warn!(topic, "a note for undo cannot be kept: too many wait for the disk");
             return Weak::new();
         };
-        let guards = (Arc::new(()), place, table.keeping());
-        let waits = Arc::downgrade(&guards.0);
+
+        let pending = Arc::new(());
+        let is_pending = Arc::downgrade(&pending);
+        let guards = (pending, place_in_queue, table.keeping());
         let logs = logs.clone();
         let table = table.clone();
         let turn = turn.clone();
         let image = image.clone();
         task::spawn(async move {
+            // All of these are held until the note is written.
             let _guards = (guards, turn.acquire().await);
             let device = replica.device().clone();
             let missing = table.notes_from();
-            let kept = device.run(move || keep_note(&logs, &replica, cause, now, missing)).await;
-            if let Err(error) = kept.unwrap_or_else(|code| Err(std::io::Error::other(code.name())))
-            {
+            let written = device
+                .run(move || keep_note(&logs, &replica, cause, now, missing))
+                .await
+                .unwrap_or_else(|code| Err(std::io::Error::other(code.name())));
+            if let Err(error) = written {
                 table.miss_note(after_deletions(&image.load(), now));
                 tracing::warn!(topic, %error, "a note for undo cannot be kept");
             }
         });
-        waits
+        is_pending
     }
 }
 
+/// Returns `now`, or the time of the latest deletion of a topic if that is later.
+///
 /// Plans compare the time of a missing note with that of a deletion, and the controller's clock may be ahead.
 fn after_deletions(image: &Image, now: Millis) -> Millis {
     undo::acts(image, "topic").map(|(_, act)| act.time).fold(now, Millis::max)

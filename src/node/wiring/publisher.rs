@@ -49,7 +49,7 @@ fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
     }
     if parts.config.is_broker() {
         subscribers.extend([
-            with_replicas(
+            after_registration(
                 parts,
                 images(&parts.features.replicas.fetchers, replication::manager_actor::ImageChanged),
             ),
@@ -63,8 +63,10 @@ fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
     subscribers
 }
 
-/// Makes fetch sessions re-check their idle partitions when permissions change, so that readers learn at once of a lost
-/// permission. Tells producers' requests of deleted topics.
+/// The subscriber for the state of request handlers.
+///
+/// It makes fetch sessions re-check their idle partitions when permissions change, so that readers
+/// learn at once of a lost permission. It also notes deleted topics for the requests of producers.
 fn requests_port(parts: &NodeParts) -> Port<Published> {
     let context = parts.context.clone();
     Port::from_fn(move |published: Published| {
@@ -77,17 +79,15 @@ fn requests_port(parts: &NodeParts) -> Port<Published> {
 }
 
 /// Wraps `to` so that it gets no metadata images from before this process registered: those start no replicas.
-fn with_replicas(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
+fn after_registration(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
     let node_id = parts.config.node_id();
     let incarnation_id = parts.incarnation_id;
     let table = parts.table.clone();
     Port::from_fn(move |published: Published| {
-        let me = published.image.cluster.broker(node_id);
-        if me.is_some_and(|me| me.incarnation_id == incarnation_id) || !table.is_empty() {
-            to.try_send(published)
-        } else {
-            Ok(())
-        }
+        let registration = published.image.cluster.broker(node_id);
+        let is_registered =
+            registration.is_some_and(|broker| broker.incarnation_id == incarnation_id);
+        if is_registered || !table.is_empty() { to.try_send(published) } else { Ok(()) }
     })
 }
 

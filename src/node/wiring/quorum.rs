@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::listeners::{is_anywhere, with_ports};
+use super::listeners::{Advertised, is_anywhere, resolve_addresses};
 use super::seed;
 use crate::connections::counted_pool;
 use crate::parts::NodeParts;
@@ -16,11 +16,13 @@ pub(crate) struct Parts {
     pub(crate) traffic: Arc<Traffic>,
 }
 
+/// The actor that keeps this node's copy of the metadata log, as a voter or an observer.
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     let config = &parts.config;
     parts.quorum.connect_by(config.controller_listener_name());
+
     let voters = config.controller_quorum_voters();
-    let fixed = (!voters.is_empty()).then(|| {
+    let fixed_voters = (!voters.is_empty()).then(|| {
         let listener = config.controller_listener_name();
         let voters = voters.iter().map(|voter| (voter.id, voter.host.as_str(), voter.port));
         vltava_raft::voters::VoterSet::fixed(&listener, voters)
@@ -32,14 +34,21 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     let links = || {
         counted_pool(config, &parts.routes.controllers, Some(parts.features.quorum.traffic.clone()))
     };
+
     let spec = vltava_raft::actor::QuorumSpec {
         me: vltava_raft::voters::ReplicaKey::new(config.node_id(), directory_id(parts)),
         cluster_id: parts.cluster_id.clone(),
-        fixed_voters: fixed,
-        endpoints: with_ports(&parts.bound, config.advertised_controller_listeners())
-            .map(|(name, host, port, _)| vltava_raft::voters::Endpoint { name, host, port })
+        fixed_voters,
+        endpoints: resolve_addresses(&parts.bound, config.advertised_controller_listeners())
+            .map(|Advertised { name, host, port, .. }| vltava_raft::voters::Endpoint {
+                name,
+                host,
+                port,
+            })
             .collect(),
-        is_host_guessed: config.advertised_controller_listeners().any(|one| is_anywhere(&one.host)),
+        is_host_guessed: config
+            .advertised_controller_listeners()
+            .any(|listener| is_anywhere(&listener.host)),
         bootstrap_servers: config.controller_quorum_bootstrap_servers().to_vec(),
         log_dir: config.metadata_log_dir(),
         files: parts.logs.files().clone(),
@@ -66,9 +75,9 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
         .named(name)
 }
 
-/// The id of the metadata log's directory.
+/// The id of the metadata log's directory, or zero if it has none.
 fn directory_id(parts: &NodeParts) -> Uuid {
-    let dir = parts.config.metadata_log_dir();
-    let found = parts.logs.dirs().iter().find(|known| known.path() == dir);
-    found.and_then(|dir| dir.properties()?.directory_id).unwrap_or(Uuid::ZERO)
+    let path = parts.config.metadata_log_dir();
+    let dir = parts.logs.dirs().iter().find(|dir| dir.path() == path);
+    dir.and_then(|dir| dir.properties()?.directory_id).unwrap_or(Uuid::ZERO)
 }

@@ -26,30 +26,36 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Binds `schema.registry.listener`, if it is set.
+    /// Binds `schema.registry.listener`, if it is set and this node is a broker.
     pub(super) fn prepare(
         config: &Config,
         protected: Protected<Option<String>>,
     ) -> Result<Option<Self>, Error> {
-        let endpoint = config.schema_registry_listener().filter(|_| config.is_broker());
+        let endpoint = if config.is_broker() { config.schema_registry_listener() } else { None };
         let socket = bind_http("schema.registry.listener", endpoint, config)?;
         let Some((socket, (users_of, tls))) = socket.zip(protected) else { return Ok(None) };
         check_exposure(config, socket.local_addr()?, users_of.is_some())?;
         Ok(Some(Self { endpoint: Endpoint { socket, tls: tls.map(Arc::new) }, users_of }))
     }
 
-    /// The name of the broker listener whose users may log in, and the TLS settings.
+    /// Finds the name of the broker listener whose users may log in, and loads the certificate, if
+    /// the registry has a listener.
     pub(crate) fn protect(config: &Config) -> Result<Protected<Option<String>>, Error> {
         if config.schema_registry_listener().is_none() || !config.is_broker() {
             return Ok(None);
         }
         check_logins(config).map_err(Error::Config)?;
-        let users_of = users_listener(config).map_err(Error::Config)?.map(|one| one.name.clone());
-        let tls = has_tls(config).then(|| tls::Server::load(&|key: &str| ssl_setting(config, key)));
-        let unprotected = |why| {
-            Error::Config(format!("cannot set up TLS or logins for the schema registry: {why}"))
+        let users_of =
+            users_listener(config).map_err(Error::Config)?.map(|listener| listener.name.clone());
+
+        let tls = if has_tls(config) {
+            Some(tls::Server::load(&|key: &str| ssl_setting(config, key)).map_err(|why| {
+                Error::Config(format!("cannot set up TLS or logins for the schema registry: {why}"))
+            })?)
+        } else {
+            None
         };
-        Ok(Some((users_of, tls.transpose().map_err(unprotected)?)))
+        Ok(Some((users_of, tls)))
     }
 }
 
@@ -57,6 +63,7 @@ fn has_tls(config: &Config) -> bool {
     config.schema_registry_security_protocol() == "SSL"
 }
 
+/// The value of the `ssl` setting `key` for the registry's listener.
 fn ssl_setting(config: &Config, key: &str) -> Option<String> {
     match key {
         // As on a listener with SASL, clients that can log in need no certificate unless this very listener asks.
@@ -72,9 +79,9 @@ fn ssl_setting(config: &Config, key: &str) -> Option<String> {
 /// # Errors
 /// The error says which settings to change.
 pub fn check_logins(config: &Config) -> Result<(), String> {
-    let asks = |mode: String| !mode.eq_ignore_ascii_case("none");
-    let takes_certificates =
-        has_tls(config) && ssl_setting(config, "ssl.client.auth").is_some_and(asks);
+    let takes_certificates = has_tls(config)
+        && ssl_setting(config, "ssl.client.auth")
+            .is_some_and(|mode| !mode.eq_ignore_ascii_case("none"));
     let is_open = config.schema_registry_allow_anonymous() || !is_secured(config);
     if users_listener(config)?.is_some() || takes_certificates || is_open {
         return Ok(());

@@ -15,11 +15,14 @@ use vltava_replicas::coordinator_runtime::manager_actor::{ManagerSpec, ShardMana
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_runtime::supervision::{Child, Handle};
 
-/// The manager of a coordinator's `shards`, one for each partition of `topic` that this broker leads.
+/// Makes the manager of a coordinator's `shards`, one for each partition of `topic` that this
+/// broker leads. `machine` makes the state of a new shard.
 pub(super) fn manager<M: Machine>(
     parts: &NodeParts,
-    (name, handle): (&str, &Handle<ShardManager<M>>),
-    (topic, shards): (&'static str, &Shards<M>),
+    name: &str,
+    handle: &Handle<ShardManager<M>>,
+    topic: &'static str,
+    shards: &Shards<M>,
     machine: impl Fn(&Arc<Image>) -> M + Send + Sync + 'static,
 ) -> Child {
     shards.metrics().held.get_or_init(|| (parts.context.metrics.held.clone(), topic));
@@ -38,22 +41,28 @@ pub(super) fn manager<M: Machine>(
     child(name, MAILBOX, handle, spec, ShardManager::new)
 }
 
-/// A coordinator's settings from the current configuration, computed once for each configuration.
+/// Returns a function that gives a coordinator's current settings. `read` computes them, once for
+/// each configuration.
 pub(super) fn live_settings<S>(
     current: &Arc<ArcSwap<Config>>,
-    of: fn(&Config) -> S,
+    read: fn(&Config) -> S,
 ) -> SettingsNow<S>
 where
     S: Clone + Send + 'static,
 {
     let current = current.clone();
-    let known = Mutex::new(None::<(Arc<Config>, S)>);
+    let cache = Mutex::new(None::<(Arc<Config>, S)>);
     Arc::new(move || {
         let config = current.load_full();
-        let mut known = known.lock();
-        match &*known {
-            Some((from, settings)) if Arc::ptr_eq(from, &config) => settings.clone(),
-            _ => known.insert((config.clone(), of(&config))).1.clone(),
+        let mut cached = cache.lock();
+        if let Some((cached_config, settings)) = &*cached
+            && Arc::ptr_eq(cached_config, &config)
+        {
+            return settings.clone();
         }
+
+        let settings = read(&config);
+        *cached = Some((config, settings.clone()));
+        settings
     })
 }

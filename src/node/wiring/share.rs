@@ -42,8 +42,9 @@ pub(super) fn coordinator(
 
 /// The client for all share coordinators. Their topic is created through `context` when it is first needed.
 pub(super) fn persister(
-    (node_id, image): (NodeId, &Arc<ArcSwap<Image>>),
-    here: &ShareCoordinator,
+    node_id: NodeId,
+    image: &Arc<ArcSwap<Image>>,
+    local: &ShareCoordinator,
     context: &Weak<Context>,
     peers: impl Fn() -> Peers,
 ) -> Persister {
@@ -56,19 +57,30 @@ pub(super) fn persister(
             }
         })
     });
-    Persister::new(Network::new(node_id, image.clone(), here.clone(), create_topic, peers))
+    Persister::new(Network::new(node_id, image.clone(), local.clone(), create_topic, peers))
 }
 
-/// The share partitions. They create dead-letter queues through `context`, which in turn holds them.
+/// The parts of a node that share partitions and their dead letters use.
+#[derive(Clone, Copy)]
+pub(super) struct Services<'a> {
+    pub(super) config: &'a Arc<ArcSwap<Config>>,
+    pub(super) image: &'a Arc<ArcSwap<Image>>,
+    pub(super) clock: &'a Clock,
+    pub(super) metrics: &'a Arc<Metrics>,
+}
+
+/// Builds the registry of share partitions. They create dead-letter queues and mask records through
+/// `context`, which in turn holds them.
 pub(super) fn partitions(
     context: &Weak<Context>,
     table: &Arc<PartitionTable>,
-    (config, image): (&Arc<ArcSwap<Config>>, &Arc<ArcSwap<Image>>),
+    services: Services<'_>,
     persister: &Persister,
-    (clock, metrics): (&Clock, &Arc<Metrics>),
     to_brokers: Peers,
 ) -> SharePartitions {
-    let (context, for_masks) = (context.clone(), context.clone());
+    let Services { config, image, clock, metrics } = services;
+    let for_topics = context.clone();
+    let for_masks = context.clone();
     let for_letters = dead_letters::Context {
         partitions: table.clone(),
         image: image.clone(),
@@ -76,7 +88,7 @@ pub(super) fn partitions(
         clock: clock.clone(),
         metrics: metrics.clone(),
         create_topic: Box::new(move |name, configs| {
-            let context = context.upgrade().ok_or(ErrorCode::UnknownServerError);
+            let context = for_topics.upgrade().ok_or(ErrorCode::UnknownServerError);
             Box::pin(async move { node_topics::create(&*context?, name, configs).await })
         }),
         mask: Box::new(move |id, batches| {
@@ -84,6 +96,7 @@ pub(super) fn partitions(
             Box::pin(async move { masks::with_all_masked(&*context?, id, batches).await })
         }),
     };
+
     SharePartitions::new(Dependencies {
         table: table.clone(),
         image: image.clone(),
@@ -94,14 +107,21 @@ pub(super) fn partitions(
     })
 }
 
+/// The manager of the share coordinator's shards.
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let coordinator = &parts.context.share_coordinator;
     let settings = coordinator.settings.clone();
     let metrics = coordinator.metrics.clone();
-    let place = (SHARE_TOPIC, &coordinator.shards);
-    shards::manager(parts, (name, &parts.features.share), place, move |image| {
-        ShareMachine::new(settings(), image.clone())
-            .with_live_settings(settings.clone())
-            .with_metrics(metrics.clone())
-    })
+    shards::manager(
+        parts,
+        name,
+        &parts.features.share,
+        SHARE_TOPIC,
+        &coordinator.shards,
+        move |image| {
+            ShareMachine::new(settings(), image.clone())
+                .with_live_settings(settings.clone())
+                .with_metrics(metrics.clone())
+        },
+    )
 }

@@ -29,12 +29,17 @@ const LIMITS: Limits =
 /// The most connections at once. Only the operator asks.
 const CONNECTIONS_MAX: usize = 16;
 
-/// The certificate of `strimzi.agent.listener`, if it is set and has one.
+/// Loads the certificate of `strimzi.agent.listener`, if that is set and has a keystore.
 pub(crate) fn protect_agent(config: &Config) -> Result<Option<tls::Server>, Error> {
     let setting = |key: &str| config.only_of_listener(AGENT, key);
-    let store = config.strimzi_agent_listener().and(setting("ssl.keystore.type"));
-    let tls = store.map(|_| tls::Server::load(&setting)).transpose();
-    tls.map_err(|why| Error::Config(format!("cannot set up TLS for Strimzi's agent: {why}")))
+    let keystore_type = setting("ssl.keystore.type");
+    if config.strimzi_agent_listener().is_none() || keystore_type.is_none() {
+        return Ok(None);
+    }
+
+    let tls = tls::Server::load(&setting)
+        .map_err(|why| Error::Config(format!("cannot set up TLS for Strimzi's agent: {why}")))?;
+    Ok(Some(tls))
 }
 
 /// Binds `strimzi.agent.listener`, if it is set.
@@ -53,9 +58,13 @@ pub(super) fn bind_agent(
     }))
 }
 
+/// The actor that serves `strimzi.agent.listener`.
 pub(crate) fn agent(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let listener = parts.features.agent.clone();
-    let listener = listener.expect("the tree has this child only if the listener is bound");
+    let listener = parts
+        .features
+        .agent
+        .clone()
+        .expect("the tree has this child only if the listener is bound");
     let standing = parts.config.is_broker().then(|| parts.standing.subscribe());
     child(name, 16, &Handle::default(), (listener, standing), |(listener, standing), watch| {
         let serving = async move {
@@ -67,7 +76,8 @@ pub(crate) fn agent(parts: &Arc<NodeParts>, name: &str) -> Child {
     })
 }
 
-/// The state of the broker; none on a node that is only a controller.
+/// Answers Strimzi's operator. It holds the state and the epoch of the broker, or `None` on a node
+/// that is only a controller.
 struct Agent(Option<watch::Receiver<(State, i64)>>);
 
 impl Service for Agent {
@@ -86,6 +96,7 @@ impl Service for Agent {
             ("GET", "/v1/broker-state", None) => error(404, "this node is no broker"),
             _ => error(404, "see GET /v1/broker-state"),
         };
+
         Box::pin(std::future::ready(Reply {
             status,
             headers: vec![("Content-Type", "application/json".to_owned())],
@@ -101,6 +112,7 @@ pub(crate) fn checks_free_space(config: &Config) -> bool {
     config.is_broker() && config.static_quotas().is_some_and(|quotas| quotas.storage.is_some())
 }
 
+/// The actor that stops producers while a volume of the cluster is nearly full.
 pub(crate) fn free_space(parts: &Arc<NodeParts>, name: &str) -> Child {
     let storage = parts.config.static_quotas().and_then(|quotas| quotas.storage);
     let (least, interval) = storage.expect("the tree has this child only if there is a limit");

@@ -25,30 +25,39 @@ pub(crate) struct Destination {
     remote: Option<Arc<Remote>>,
 }
 
-/// The destination with the writers' thread.
-pub(super) type Parts = (Destination, ArbiterHandle);
+#[derive(Clone)]
+pub(super) struct Parts {
+    pub(super) destination: Destination,
+    /// The thread on which the writers run.
+    pub(super) thread: ArbiterHandle,
+}
 
 impl Destination {
-    /// Checks the settings, and sends nothing. `store` replaces the one that they name.
+    /// Opens the destination that the settings name, without sending any request. Returns `None` if
+    /// the node writes no tables.
+    ///
+    /// If `store` is given, it replaces the store of `iceberg.location`.
     pub(crate) fn open(config: &Config, store: Option<Store>) -> Result<Option<Self>, Error> {
         if !is_on(config) {
             return Ok(None);
         }
+
         let namespace = config.iceberg_namespace();
         if namespace.is_empty() || identifier(namespace) != namespace {
             let why = "iceberg.namespace must have only small letters, digits and underscores";
             return Err(Error::Config(why.to_owned()));
         }
-        let named = Lake::open(config.iceberg_location())
+
+        let configured = Lake::open(config.iceberg_location())
             .map_err(|why| Error::Config(format!("iceberg.location: {why}")))?;
-        let lake = Lake { store: store.unwrap_or(named.store), url: named.url };
+        let lake = Lake { store: store.unwrap_or(configured.store), url: configured.url };
         Ok(Some(Self { lake, remote: Remote::of(config).map_err(Error::Config)?.map(Arc::new) }))
     }
 }
 
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let own = parts.features.tables.clone();
-    let (destination, thread) = own.expect("the tree has this child only with iceberg.location");
+    let Parts { destination, thread } =
+        parts.features.tables.clone().expect("the tree has this child only with iceberg.location");
     let context = parts.context.clone();
     let admission = parts.admission.subscribe();
     Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| {

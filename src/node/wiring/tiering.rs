@@ -31,6 +31,7 @@ pub(crate) fn is_on(config: &Config) -> bool {
     config.is_broker() && config.remote_log_storage_system_enable()
 }
 
+/// The directory for the cache of remote indexes, or `None` without log directories.
 pub(crate) fn cache_dir(config: &Config) -> Option<PathBuf> {
     config.log_dirs().first().map(|dir| dir.join(CACHE_DIR))
 }
@@ -59,16 +60,21 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
-    /// Reads the notes on the store. Sends it no request, unless its location has changed.
+    /// Logs the warnings about the settings, and reads the notes on the store. Sends the store no
+    /// request, unless its location has changed.
     pub(crate) fn new(
         config: &Config,
         files: &Arc<dyn Files>,
-        (storage, warnings): (Archive, Vec<String>),
+        storage: Archive,
+        warnings: &[String],
         settings: MetadataSettings,
     ) -> Result<Self, Error> {
-        warnings.iter().chain(&settings.warnings).for_each(|line| tracing::warn!("{line}"));
-        let notes = Notes::open(files.clone(), config.log_dirs(), &storage);
-        let notes = Arc::new(notes.map_err(Error::Config)?);
+        for line in warnings.iter().chain(&settings.warnings) {
+            tracing::warn!("{line}");
+        }
+        let notes =
+            Notes::open(files.clone(), config.log_dirs(), &storage).map_err(Error::Config)?;
+        let notes = Arc::new(notes);
         Ok(Self { storage, settings, files: files.clone(), notes })
     }
 
@@ -80,20 +86,19 @@ impl Opened {
         clock: &Clock,
         metrics: &Arc<Metrics>,
     ) -> Arc<Tier> {
-        let storage = self.storage.clone();
-        let partitions = self.settings.partitions;
         Arc::new(Tier::new(
-            storage,
+            self.storage.clone(),
             cluster_id,
-            partitions,
+            self.settings.partitions,
             config.clone(),
             clock.clone(),
             metrics.clone(),
         ))
     }
 
-    /// The shared state of the tiered storage actors, which run on `thread`.
-    pub(super) fn parts(
+    /// Builds the shared state of the tiered storage actors, which run on `thread`. Returns `None`
+    /// if `context` has no log directories or no tiered storage.
+    pub(super) fn into_parts(
         self,
         context: &Context,
         routes: &Routes,
@@ -132,16 +137,17 @@ pub(crate) fn uploader(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(parts, name, Uploader::new)
 }
 
+/// Makes a child on the thread of tiered storage, whose actor `new` makes from the shared state.
 fn child<A>(parts: &NodeParts, name: &str, new: fn(Arc<Tiering>, DeathWatch) -> A) -> Child
 where
     A: Actor<Context = actix::Context<A>> + Handler<Stop>,
 {
-    let own = parts
+    let tiering = parts
         .features
         .tiering
         .as_ref()
         .expect("the tree has these children where tiered storage is on");
-    let shared = own.shared.clone();
-    let thread = own.thread.clone();
+    let shared = tiering.shared.clone();
+    let thread = tiering.thread.clone();
     Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| new(shared.clone(), watch))
 }

@@ -14,32 +14,43 @@ use vltava_transactions::machine::TransactionMachine;
 use vltava_transactions::marker_actor::{MarkerSender, MarkerSpec};
 use vltava_transactions::settings::Settings;
 
+/// The manager of the transaction coordinator's shards.
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let settings = live_settings(&parts.current, Settings::of);
-    let place = (TRANSACTION_TOPIC, &parts.context.transactions);
-    let note = notes::keeper(parts, TRANSACTION_TOPIC);
-    let keep: Keep = Arc::new(move |id, outcomes| drop(note(id, Cause::Transactions(outcomes))));
-    shards::manager(parts, (name, &parts.features.transactions), place, move |image| {
-        TransactionMachine::new(settings(), image)
-            .with_live_settings(settings.clone())
-            .with_keeper(keep.clone())
-    })
+    let write_note = notes::writer(parts, TRANSACTION_TOPIC);
+    let keep: Keep = Arc::new(move |id, outcomes| {
+        write_note(id, Cause::Transactions(outcomes));
+    });
+
+    shards::manager(
+        parts,
+        name,
+        &parts.features.transactions,
+        TRANSACTION_TOPIC,
+        &parts.context.transactions,
+        move |image| {
+            TransactionMachine::new(settings(), image)
+                .with_live_settings(settings.clone())
+                .with_keeper(keep.clone())
+        },
+    )
 }
 
+/// The actor that sends commit and abort markers to the leaders of partitions.
 pub(crate) fn markers(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let sink = parts.context.clone();
-    let ids = parts.context.clone();
+    let for_markers = parts.context.clone();
+    let for_producer_ids = parts.context.clone();
     let spec = MarkerSpec {
         shards: parts.context.transactions.clone(),
         image: parts.image.clone(),
         sink: Arc::new(move |leader, request| {
-            let context = sink.clone();
+            let context = for_markers.clone();
             Box::pin(
                 async move { api::transactions::send_markers(&context, leader, request).await },
             )
         }),
         producer_ids: Arc::new(move || {
-            let context = ids.clone();
+            let context = for_producer_ids.clone();
             Box::pin(async move { api::transactions::fresh_producer_id(&context).await })
         }),
         metrics: parts.context.metrics.clone(),

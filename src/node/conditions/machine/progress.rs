@@ -1,4 +1,5 @@
-//! Judges whether a group is stuck, or about to be overtaken by retention. Lag alone is never a condition.
+//! Decides whether a group is stuck, or about to be overtaken by retention. Lag alone is never a
+//! condition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,90 +15,106 @@ const STUCK_MS: Millis = 2 * MINUTE_MS;
 const RESTART_MS: Millis = MINUTE_MS;
 /// A log that has not grown for so long does not approach `retention.bytes`.
 const IDLE_MS: Millis = 10 * MINUTE_MS;
-/// The most conditions of each kind.
+/// The most conditions that are reported for each code.
 const NAMED_MAX: usize = 20;
 
 /// A group, a topic and a partition.
 type Place = (Arc<str>, Arc<str>, PartitionId);
 
-/// A committed offset at one look.
+/// A committed offset, as one check has found it.
 pub(crate) struct Reading {
     pub(crate) place: Place,
     pub(crate) offset: Offset,
     /// Whether members subscribe to the topic.
     pub(crate) is_read: bool,
-    /// None if the leader has not told.
+    /// What waits after the offset, or `None` if the leader has not answered.
     pub(crate) unread: Option<Unread>,
 }
 
+/// The history of one group's offset in one partition.
 #[derive(Default)]
 struct Track {
     offset: Offset,
+    /// The leader's latest answer about the records after `offset`.
     unread: Unread,
     /// Since when members have had a record waiting at this offset.
     stands_since: Option<Millis>,
-    /// How long it stood at the offset before: some applications commit rarely.
+    /// How long the group stood at its previous offset: some applications commit rarely.
     stood_ms: Millis,
-    /// An end of the log that the group has not reached, and when the log had it.
+    /// An end of the log that the group has not reached yet, and when the log had that end.
     goal: Option<(Offset, Millis)>,
-    /// How long it took to reach the goal before.
+    /// How long the group took to reach the previous goal.
     took_ms: Millis,
+    /// When members last subscribed to the topic. `None` after [`RESTART_MS`] without any.
     read_at: Option<Millis>,
+    /// When the log last grew.
     grew_at: Millis,
-    /// Whether a commit was seen. Consumers that assign their own partitions are no members.
+    /// Whether a commit was seen. Consumers that assign their own partitions are not members, so
+    /// only their commits show them.
     has_moved: bool,
 }
 
+/// The histories of all watched offsets.
 #[derive(Default)]
 pub(crate) struct Progress(BTreeMap<Place, Track>);
 
 impl Progress {
-    /// Takes all offsets that are watched now. Returns at most one problem of each kind for a group and a topic.
+    /// Takes the readings of all offsets that are watched now, and forgets any other offset.
+    ///
+    /// Returns at most one problem of each code for a group and a topic.
     pub(crate) fn step(
         &mut self,
         readings: impl Iterator<Item = Reading>,
         now: Millis,
     ) -> Vec<Problem> {
         let mut earlier = std::mem::take(&mut self.0);
-        // Nobody has come for these even when they lost records.
+        // The groups and topics that have no readers although records are already past retention.
+        // They are not reported.
         let mut abandoned = BTreeSet::new();
         for reading in readings {
-            let new = || Track { offset: reading.offset, ..Track::default() };
-            let mut track = earlier.remove(&reading.place).unwrap_or_else(new);
-            track.follow(&reading, now);
-            if track.read_at.is_none() && track.is_too_late() {
-                abandoned.insert((reading.place.0.clone(), reading.place.1.clone()));
+            let mut track = earlier
+                .remove(&reading.place)
+                .unwrap_or_else(|| Track { offset: reading.offset, ..Track::default() });
+            track.update(&reading, now);
+            if track.read_at.is_none() && track.is_past_retention() {
+                let (group, topic, _) = &reading.place;
+                abandoned.insert((group.clone(), topic.clone()));
             }
             self.0.insert(reading.place, track);
         }
-        let mut found = Vec::new();
+
+        let mut problems = Vec::new();
         for code in [Code::GroupStuck, Code::GroupNearRetention] {
-            let mut named = BTreeSet::new();
+            let mut reported = BTreeSet::new();
             for ((group, topic, partition), track) in &self.0 {
+                if reported.len() == NAMED_MAX {
+                    break;
+                }
                 let text = match code {
-                    _ if named.len() == NAMED_MAX => break,
-                    Code::GroupStuck => track.stuck(),
-                    _ => track.near_retention(now),
+                    Code::GroupStuck => track.describe_if_stuck(),
+                    _ => track.describe_if_near_retention(now),
                 };
                 if let Some(text) = text
                     && !abandoned.contains(&(group.clone(), topic.clone()))
-                    && named.insert((group, topic))
+                    && reported.insert((group, topic))
                 {
                     let text = format!("{text} in partition {partition}. See `vltava why lag`");
-                    found.push(code.problem(text).of_group(group, topic));
+                    problems.push(code.problem(text).of_group(group, topic));
                 }
             }
         }
-        found
+        problems
     }
 }
 
 impl Track {
-    fn follow(&mut self, reading: &Reading, now: Millis) {
+    /// Adds a reading to the history.
+    fn update(&mut self, reading: &Reading, now: Millis) {
         if reading.offset != self.offset {
             self.offset = reading.offset;
             self.has_moved = true;
             self.stood_ms = self.stands_since.take().map_or(0, |since| now - since);
+            // What was known about the records after the old offset no longer holds.
             self.unread = Unread { end: self.unread.end, ..Unread::default() };
         }
         if let Some(unread) = reading.unread {
@@ -106,48 +123,69 @@ impl Track {
             }
             self.unread = unread;
         }
-        let read_lately = self.read_at.filter(|at| now - at < RESTART_MS);
-        self.read_at = reading.is_read.then_some(now).or(read_lately);
-        let waits = self.unread.waits;
-        self.stands_since =
-            (waits && self.read_at.is_some()).then(|| self.stands_since.unwrap_or(now));
-        let unreached = self.goal.filter(|(end, _)| self.offset < *end);
-        if unreached.is_none() {
+
+        let read_lately = self.read_at.filter(|read_at| now - read_at < RESTART_MS);
+        self.read_at = if reading.is_read { Some(now) } else { read_lately };
+
+        let has_waiting_record = self.unread.waits;
+        self.stands_since = if has_waiting_record && self.read_at.is_some() {
+            Some(self.stands_since.unwrap_or(now))
+        } else {
+            None
+        };
+
+        // When the group reaches its goal, the present end of the log becomes the next one.
+        let unreached_goal = self.goal.filter(|(end, _)| self.offset < *end);
+        if unreached_goal.is_none() {
             self.took_ms = self.goal.map_or(0, |(_, since)| now - since);
         }
-        self.goal = waits.then(|| unreached.unwrap_or((self.unread.end, now)));
+        self.goal = if has_waiting_record {
+            Some(unreached_goal.unwrap_or((self.unread.end, now)))
+        } else {
+            None
+        };
     }
 
-    fn is_too_late(&self) -> bool {
+    /// Whether unread records have been deleted, or are old enough for that.
+    fn is_past_retention(&self) -> bool {
         let Unread { is_overtaken, age_ms, retention_ms, .. } = self.unread;
         is_overtaken || age_ms.zip(retention_ms).is_some_and(|(age, most)| age > most)
     }
 
-    fn stuck(&self) -> Option<String> {
+    /// Describes the group if it has stood at its offset for twice as long as at the previous one:
+    /// at least for [`STUCK_MS`], and at most for two hours.
+    fn describe_if_stuck(&self) -> Option<String> {
         // The time after the last member has left proves nothing.
         let stands_ms = self.read_at? - self.stands_since?;
+        if stands_ms < (2 * self.stood_ms).clamp(STUCK_MS, 2 * HOUR_MS) {
+            return None;
+        }
+
         let cause = if self.unread.is_in_transaction {
             "behind an open transaction"
         } else {
             "although records wait"
         };
-        (stands_ms >= (2 * self.stood_ms).clamp(STUCK_MS, 2 * HOUR_MS)).then(|| {
-            format!(
-                "is stuck: it has stood at offset {} for {}, {cause}",
-                self.offset,
-                span(stands_ms)
-            )
-        })
+        Some(format!(
+            "is stuck: it has stood at offset {} for {}, {cause}",
+            self.offset,
+            span(stands_ms)
+        ))
     }
 
-    fn near_retention(&self, now: Millis) -> Option<String> {
-        let Unread { age_ms, bytes, retention_ms, retention_bytes, .. } = self.unread;
+    /// Describes the group if it is behind, and its unread records have reached three quarters of
+    /// `retention.ms` or `retention.bytes`.
+    fn describe_if_near_retention(&self, now: Millis) -> Option<String> {
         // Records may be old when they are written, and a consumer that keeps up commits them within a minute.
-        let behind_ms = self.took_ms.max(now - self.goal?.1);
+        let (_, goal_since) = self.goal?;
+        let behind_ms = self.took_ms.max(now - goal_since);
         let has_stopped = self.read_at.is_none() && !self.has_moved;
-        if behind_ms < if has_stopped { 1 } else { MINUTE_MS } {
+        let behind_min_ms = if has_stopped { 1 } else { MINUTE_MS };
+        if behind_ms < behind_min_ms {
             return None;
         }
+
+        let Unread { age_ms, bytes, retention_ms, retention_bytes, .. } = self.unread;
         let by_age = age_ms.zip(retention_ms).filter(|(age, most)| *age >= most - most / 4);
         let by_size =
             retention_bytes.filter(|most| bytes >= most - most / 4 && now - self.grew_at < IDLE_MS);

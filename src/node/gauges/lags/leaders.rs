@@ -93,28 +93,35 @@ impl Leaders {
         std::mem::take(&mut *self.asker.findings.lock())
     }
 
+    /// Starts a query to each leader that has none under way. Returns the query in flight for each
+    /// leader of `questions`.
     fn send(&self, questions: BTreeMap<NodeId, Question>) -> Vec<Sent> {
         let mut sent = self.sent.lock();
-        sent.retain(|_, one| one.ended.has_changed().is_ok());
-        let send = |(leader, question): (NodeId, Question)| {
-            let start = || {
-                let (alive, ended) = watch::channel(());
-                let asker = self.asker.clone();
-                task::spawn(async move {
-                    let _alive = alive;
-                    if let Err(code) = asker.ask(leader, &question).await {
-                        tracing::debug!(
-                            leader,
-                            ?code,
-                            "cannot get offsets from a leader for the lag of groups"
-                        );
-                    }
-                });
-                Sent { ended, wait_until: Instant::now() + WAIT_MAX }
-            };
-            sent.entry(leader).or_insert_with(start).clone()
-        };
-        questions.into_iter().map(send).collect()
+        sent.retain(|_, query| query.ended.has_changed().is_ok());
+
+        let mut in_flight = Vec::with_capacity(questions.len());
+        for (leader, question) in questions {
+            let query = sent.entry(leader).or_insert_with(|| self.start(leader, question));
+            in_flight.push(query.clone());
+        }
+        in_flight
+    }
+
+    /// Spawns the task that asks `leader`.
+    fn start(&self, leader: NodeId, question: Question) -> Sent {
+        let (alive, ended) = watch::channel(());
+        let asker = self.asker.clone();
+        task::spawn(async move {
+            let _alive = alive;
+            if let Err(code) = asker.ask(leader, &question).await {
+                tracing::debug!(
+                    leader,
+                    ?code,
+                    "cannot get offsets from a leader for the lag of groups"
+                );
+            }
+        });
+        Sent { ended, wait_until: Instant::now() + WAIT_MAX }
     }
 }
 
@@ -122,13 +129,17 @@ impl Leaders {
 type ByTopic<'a> = BTreeMap<&'a str, BTreeMap<PartitionId, (TopicIdPartition, &'a Wanted)>>;
 
 impl Asker {
+    /// Asks `leader` for the end offsets of `question` with ListOffsets, and then for the
+    /// timestamps of the records before those ends. The answers go to `findings`.
     async fn ask(&self, leader: NodeId, question: &Question) -> Result<(), ErrorCode> {
         let mut topics = ByTopic::new();
-        let mut denied = ByTopic::new();
         for (id, wanted) in question {
             topics.entry(&wanted.topic).or_default().insert(id.partition, (*id, wanted));
         }
-        let request = offsets::request(question.iter().map(|(id, one)| (one.target(*id), LATEST)));
+
+        let request =
+            offsets::request(question.iter().map(|(id, wanted)| (wanted.target(*id), LATEST)));
+        let mut denied = ByTopic::new();
         let mut unread = Vec::new();
         for (place, end) in offsets::listed(self.peers.ask(leader, &request).await?) {
             let Some((id, wanted)) = find(&topics, &place.topic, place.partition) else { continue };
@@ -138,10 +149,9 @@ impl Asker {
                 }
                 Ok(end @ 0..) => {
                     self.note_end(id, end);
-                    let entry = |(offset, due): (&Offset, &Millis)| {
-                        (*due, Reverse(end - offset), (id, *offset))
-                    };
-                    unread.extend(wanted.records.range(..end).map(entry));
+                    for (offset, due) in wanted.records.range(..end) {
+                        unread.push((*due, Reverse(end - offset), (id, *offset)));
+                    }
                 }
                 _ => {}
             }
@@ -149,6 +159,7 @@ impl Asker {
         if !denied.is_empty() {
             self.ask_as_follower(leader, &denied).await?;
         }
+
         // The fetch limits may not cover all records: sorts the longest-waiting first, then the greatest lags.
         unread.sort_unstable();
         self.ask_timestamps(leader, question, unread.into_iter().map(|(.., record)| record)).await
@@ -159,12 +170,12 @@ impl Asker {
     async fn ask_as_follower(&self, leader: NodeId, topics: &ByTopic<'_>) -> Result<(), ErrorCode> {
         let response = self.peers.ask(leader, &epoch_ends(topics)).await?;
         for topic in &response.topics {
-            for found in &topic.partitions {
-                if let Some((id, _)) = find(topics, &topic.topic, found.partition)
-                    && found.error_code == 0
-                    && found.end_offset >= 0
+            for partition in &topic.partitions {
+                if let Some((id, _)) = find(topics, &topic.topic, partition.partition)
+                    && partition.error_code == 0
+                    && partition.end_offset >= 0
                 {
-                    self.note_end(id, found.end_offset);
+                    self.note_end(id, partition.end_offset);
                 }
             }
         }
@@ -181,19 +192,23 @@ impl Asker {
         let until = Instant::now() + FETCHING_MAX;
         let mut bytes = 0;
         for record in records.take(FETCHES_MAX) {
+            let (id, offset) = record;
             // Exactly one batch: the first one is sent whatever its size.
-            let wanted = question[&record.0].target(record.0).read_from(record.1, 1);
+            let wanted = question[&id].target(id).read_from(offset, 1);
             let request = FetchRequest { max_bytes: 1, ..fetch::request([wanted]) };
             let response = self.peers.ask(leader, &request).await?;
-            let found = response.responses.iter().flat_map(|topic| &topic.partitions).next();
-            let batch = found.and_then(|found| found.records.as_deref()).unwrap_or_default();
+
+            let partition = response.responses.iter().flat_map(|topic| &topic.partitions).next();
+            let batch =
+                partition.and_then(|partition| partition.records.as_deref()).unwrap_or_default();
             let timestamp = timestamp_of(batch);
             let at = self.clock.monotonic();
             self.findings.lock().push(Finding::Written { record, timestamp, at });
+
             bytes += batch.len();
             // Stops at an authorization error, because each refusal is a line in the leader's log.
             let refusal = ErrorCode::TopicAuthorizationFailed.code();
-            let is_denied = found.is_some_and(|found| found.error_code == refusal);
+            let is_denied = partition.is_some_and(|partition| partition.error_code == refusal);
             if is_denied || bytes >= FETCHED_BYTES_MAX || Instant::now() >= until {
                 break;
             }
@@ -201,8 +216,8 @@ impl Asker {
         Ok(())
     }
 
-    fn note_end(&self, of: TopicIdPartition, end: Offset) {
-        self.findings.lock().push(Finding::End { of, end, at: self.clock.monotonic() });
+    fn note_end(&self, id: TopicIdPartition, end: Offset) {
+        self.findings.lock().push(Finding::End { of: id, end, at: self.clock.monotonic() });
     }
 }
 
@@ -214,6 +229,7 @@ fn find<'a>(
     topics.get(topic)?.get(&partition).copied()
 }
 
+/// Builds the request for the end offset of each partition's current leader epoch.
 fn epoch_ends(topics: &ByTopic<'_>) -> OffsetForLeaderEpochRequest {
     let partition = |(id, wanted): &(TopicIdPartition, &Wanted)| OffsetForLeaderPartition {
         partition: id.partition,

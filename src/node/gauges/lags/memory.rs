@@ -25,6 +25,7 @@ pub(super) enum Finding {
     Written { record: Record, timestamp: Option<Millis>, at: Millis },
 }
 
+/// What is known about the age of an unread record.
 #[derive(Clone, Copy, Debug)]
 enum Age {
     /// The record's timestamp.
@@ -33,6 +34,7 @@ enum Age {
     Unknown { seen: Millis, due: Millis },
 }
 
+/// The cache of end offsets and record ages.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     /// The end offsets of partitions, each with the time at which it arrived.
@@ -43,15 +45,19 @@ pub(super) struct Memory {
 }
 
 impl Memory {
+    /// Stores an answer of a leader.
     pub(super) fn add(&mut self, finding: Finding) {
         match finding {
-            Finding::End { of, end, at } => drop(self.ends.insert(of, (end, at))),
+            Finding::End { of: id, end, at } => {
+                self.ends.insert(id, (end, at));
+            }
             Finding::Written { record, timestamp: Some(timestamp), .. } => {
                 self.ages.insert(record, Age::Written(timestamp));
             }
             Finding::Written { record, timestamp: None, at } => {
                 let age = self.ages.entry(record).or_insert(Age::Unknown { seen: at, due: at });
                 if let Age::Unknown { seen, due } = age {
+                    // The leader is asked again after as long as the record has been unread.
                     *due = at + (at - *seen).min(PAUSE_MAX_MS);
                 }
             }
@@ -65,39 +71,47 @@ impl Memory {
     }
 
     /// The end of a partition in the last answer of its leader.
-    pub(super) fn end(&self, of: &TopicIdPartition) -> Option<Offset> {
-        self.ends.get(of).map(|(end, _)| *end)
+    pub(super) fn end(&self, id: &TopicIdPartition) -> Option<Offset> {
+        self.ends.get(id).map(|(end, _)| *end)
     }
 
     /// Since when a record's timestamp is wanted; none if it is known, or if the leader must not be asked again yet.
     pub(super) fn due(&self, record: &Record, now: Millis) -> Option<Millis> {
         match self.ages.get(record) {
             None => Some(now),
-            Some(Age::Unknown { due, .. }) => Some(*due).filter(|due| *due <= now),
+            Some(Age::Unknown { due, .. }) => (*due <= now).then_some(*due),
             Some(Age::Written(_)) => None,
         }
     }
 
-    /// The age of an unread record, by the wall clock and the monotonic one. `read` looks for its timestamp on this
-    /// node. Without a timestamp its age is the time for which it has been seen unread, so that a group that stands
-    /// still always raises its alert.
+    /// Returns the age of an unread record, in ms. `wall` is the time of the wall clock, and `now`
+    /// the monotonic time.
+    ///
+    /// If the record's timestamp is not cached, `read` looks for it on this node. Without a
+    /// timestamp, the age is the time for which the record has been seen unread, so that a group
+    /// that stands still always raises its alert.
     pub(super) fn age(
         &mut self,
         record: Record,
-        (wall, now): (Millis, Millis),
+        wall: Millis,
+        now: Millis,
         read: impl FnOnce() -> Option<Millis>,
     ) -> Option<Millis> {
-        let earlier =
-            || self.earlier.remove(&record).unwrap_or(Age::Unknown { seen: now, due: now });
-        let age = self.ages.entry(record).or_insert_with(earlier);
+        let age = self.ages.entry(record).or_insert_with(|| {
+            self.earlier.remove(&record).unwrap_or(Age::Unknown { seen: now, due: now })
+        });
         if let Age::Unknown { .. } = age
             && let Some(timestamp) = read()
         {
             *age = Age::Written(timestamp);
         }
+
         match *age {
             Age::Written(timestamp) => Some((wall - timestamp).max(0)),
-            Age::Unknown { seen, .. } => Some(now - seen).filter(|ms| *ms >= SEEN_MIN_MS),
+            Age::Unknown { seen, .. } => {
+                let unread_ms = now - seen;
+                (unread_ms >= SEEN_MIN_MS).then_some(unread_ms)
+            }
         }
     }
 }
@@ -112,7 +126,7 @@ mod tests {
 
     fn scrape(memory: &mut Memory, now: Millis) -> Option<Millis> {
         memory.begin_scrape(now);
-        memory.age(RECORD, (now, now), || None)
+        memory.age(RECORD, now, now, || None)
     }
 
     #[test]

@@ -1,12 +1,15 @@
 //! How far groups are behind in their partitions: in records, and in time.
 //!
-//! A group's coordinator reports all of its partitions, so that each has its lag on one node. A scrape takes four
-//! steps:
+//! A group's coordinator reports all of the group's partitions, so that the whole lag of a group is
+//! on one node. A scrape takes four steps:
 //!
-//! 1. The group coordinator gives the committed offsets, and share coordinators share groups' positions (`shares`).
+//! 1. The group coordinator gives the committed offsets. The positions of share groups come from
+//!    the share coordinators (`shares`).
 //! 2. The partitions that other brokers lead are grouped into one query for each leader.
-//! 3. The partition leaders are asked (`leaders`), for a second at most; later responses serve the next scrape.
-//! 4. The lags are computed from the local replicas, and from the leaders' cached responses (`memory`).
+//! 3. The partition leaders are asked (`leaders`), for a second at most; later responses serve the
+//!    next scrape.
+//! 4. The lags are computed from the local replicas, and from the leaders' cached responses
+//!    (`memory`).
 //!
 //! A group's time lag is the age of the first record that it has not read, by the timestamp of its batch. A group whose
 //! offset has not moved costs no disk read.
@@ -55,11 +58,13 @@ pub(super) struct Position {
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) surveyed: Surveyed,
-    /// The positions of a share group, which commits no offsets. None if they are not known.
+    /// The positions of a share group, which commits no offsets. They are empty for other groups,
+    /// and `None` if they are not known.
     pub(super) shared: Option<Vec<Position>>,
 }
 
 impl Group {
+    /// The group's committed offsets, or its positions as a share group.
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
         let committed = self.surveyed.offsets.iter().map(|(topic, partition, offset)| Position {
             topic: topic.clone(),
@@ -107,46 +112,61 @@ impl Lags {
         })
     }
 
-    /// The series of the groups that this node coordinates.
-    pub(super) async fn find(
+    /// Asks other brokers for what the lags of the `surveyed` groups need. Returns the function
+    /// that computes their series, which may block.
+    pub(super) async fn collect(
         self: Arc<Self>,
         parts: Arc<NodeParts>,
         surveyed: Vec<Surveyed>,
     ) -> Found {
         let groups = Arc::new(self.shares.add_to(&parts.context, surveyed).await);
-        let lags = self.clone();
-        let node = parts.clone();
-        let all = groups.clone();
+
         // Runs on the blocking pool: a hundred thousand group offsets would stall this async thread.
-        let questions =
-            vltava_runtime::blocking::spawn_blocking(move || lags.questions(&node, &all));
+        let questions = vltava_runtime::blocking::spawn_blocking({
+            let lags = self.clone();
+            let parts = parts.clone();
+            let groups = groups.clone();
+            move || lags.questions(&parts, &groups)
+        });
         self.leaders.ask(questions.await.unwrap_or_default()).await;
+
         Box::new(move || self.page(&parts, &groups))
     }
 
     /// Locks the cache of end offsets and ages, after adding the leaders' latest responses.
     fn memory(&self) -> MutexGuard<'_, Memory> {
         let mut memory = self.memory.lock();
-        self.leaders.take_findings().into_iter().for_each(|finding| memory.add(finding));
+        for finding in self.leaders.take_findings() {
+            memory.add(finding);
+        }
         memory
     }
 
+    /// Builds a query for each other broker that leads a partition of `groups`.
+    ///
+    /// It always asks for the end offset. It asks for the timestamp of a group's next record only
+    /// if that is not known yet, and this node has no copy to read it from.
     fn questions(&self, parts: &NodeParts, groups: &[Group]) -> BTreeMap<NodeId, Question> {
         let image = parts.image.load_full();
         let memory = self.memory();
         let node_id = parts.config.node_id();
         let now = parts.clock.monotonic();
+
         let mut questions: BTreeMap<NodeId, Question> = BTreeMap::new();
         for position in groups.iter().flat_map(Group::positions) {
             let Ok((id, state)) = locate(&image, &position) else { continue };
-            let Some(leader) = state.leader().filter(|leader| *leader != node_id) else { continue };
+            let Some(leader) = state.leader() else { continue };
+            if leader == node_id {
+                continue;
+            }
+
             let wanted = questions.entry(leader).or_default().entry(id).or_insert_with(|| Wanted {
                 topic: position.topic.clone(),
                 leader_epoch: state.leader_epoch,
                 records: BTreeMap::new(),
             });
             if let Some(due) = memory.due(&(id, position.offset), now)
-                && copy_here(parts, id, state).is_none()
+                && in_sync_copy(parts, id, state).is_none()
             {
                 wanted.records.insert(position.offset, due);
             }
@@ -154,39 +174,68 @@ impl Lags {
         questions
     }
 
+    /// Computes the series of `groups` from the local replicas and the cache. It may read from the
+    /// disk.
     fn page(&self, parts: &NodeParts, groups: &[Group]) -> Page {
         let image = parts.image.load_full();
         let mut memory = self.memory();
         let began = parts.clock.monotonic();
         memory.begin_scrape(began);
-        let lag_of = |position: &Position| -> Result<Lag, NoLag> {
-            let (id, state) = locate(&image, position)?;
-            let own = parts
-                .table
-                .get(&id)
-                .filter(|replica| replica.leads())
-                .and_then(|replica| super::committed_end(&replica, &parts.logs));
-            let end = own.or_else(|| memory.end(&id)).ok_or(NoLag::UnknownEnd)?;
-            let records = end.saturating_sub(position.offset).saturating_sub(position.finished);
-            if records <= 0 {
-                return Ok(Lag { records: 0, ms: Some(0) });
-            }
-            let read = || {
-                let has_time = parts.clock.monotonic() < began + READ_MS;
-                let view = has_time.then(|| copy_here(parts, id, state))??;
-                let offset = position.offset.max(view.log_start_offset());
-                if offset >= view.local_start_offset() {
-                    return written_at(&view, offset);
-                }
-                // A scrape does not wait for remote storage, so the age is a lower bound.
-                let remote = Remote::new(&parts.table, &parts.table.get(&id)?, &view).ok()?;
-                remote.newest_timestamp_at(offset)
-            };
-            let ms = memory.age((id, position.offset), (parts.clock.now(), began), read);
-            Ok(Lag { records, ms })
-        };
-        super::groups::page(groups, &parts.cluster_id, lag_of)
+
+        super::groups::page(groups, &parts.cluster_id, |position| {
+            compute_lag(parts, &image, &mut memory, position, began)
+        })
     }
+}
+
+/// Computes the lag of `position`. `began` is the monotonic time at which the scrape began to
+/// compute lags.
+fn compute_lag(
+    parts: &NodeParts,
+    image: &Image,
+    memory: &mut Memory,
+    position: &Position,
+    began: Millis,
+) -> Result<Lag, NoLag> {
+    let (id, state) = locate(image, position)?;
+    let local_end = parts
+        .table
+        .get(&id)
+        .filter(|replica| replica.leads())
+        .and_then(|replica| super::committed_end(&replica, &parts.logs));
+    let end = local_end.or_else(|| memory.end(&id)).ok_or(NoLag::UnknownEnd)?;
+
+    let records = end.saturating_sub(position.offset).saturating_sub(position.finished);
+    if records <= 0 {
+        return Ok(Lag { records: 0, ms: Some(0) });
+    }
+
+    let ms = memory.age((id, position.offset), parts.clock.now(), began, || {
+        if parts.clock.monotonic() >= began + READ_MS {
+            return None;
+        }
+        read_local_timestamp(parts, id, state, position.offset)
+    });
+    Ok(Lag { records, ms })
+}
+
+/// Reads the timestamp of the record at `offset` from this node's copy of the partition, if it has
+/// one.
+fn read_local_timestamp(
+    parts: &NodeParts,
+    id: TopicIdPartition,
+    state: &PartitionRegistration,
+    offset: Offset,
+) -> Option<Millis> {
+    let view = in_sync_copy(parts, id, state)?;
+    let offset = offset.max(view.log_start_offset());
+    if offset >= view.local_start_offset() {
+        return written_at(&view, offset);
+    }
+
+    // A scrape does not wait for remote storage, so the age is a lower bound.
+    let remote = Remote::new(&parts.table, &parts.table.get(&id)?, &view).ok()?;
+    remote.newest_timestamp_at(offset)
 }
 
 /// The partition of a position, as the metadata has it.
@@ -194,23 +243,27 @@ fn locate<'a>(
     image: &'a Image,
     position: &Position,
 ) -> Result<(TopicIdPartition, &'a PartitionRegistration), NoLag> {
-    let topic = image
-        .topics
-        .by_name(&position.topic)
-        .filter(|_| position.offset >= 0)
-        .ok_or(NoLag::NoRecord)?;
+    let topic = image.topics.by_name(&position.topic).ok_or(NoLag::NoRecord)?;
+    if position.offset < 0 {
+        return Err(NoLag::NoRecord);
+    }
     let state = topic.partition(position.partition).ok_or(NoLag::NoRecord)?;
     Ok((TopicIdPartition { topic_id: topic.id, partition: position.partition }, state))
 }
 
-/// This node's log of a partition, if it is open and has all committed records.
-fn copy_here(
+/// This node's log of a partition, if it is open, has all committed records, and is not on a disk
+/// that is stuck.
+fn in_sync_copy(
     parts: &NodeParts,
     id: TopicIdPartition,
     state: &PartitionRegistration,
 ) -> Option<Arc<PartitionView>> {
-    let replica = parts.table.get(&id).filter(|replica| !replica.device().is_stuck())?;
-    replica.open_view().filter(|_| state.is_in_sync(parts.config.node_id()))
+    let replica = parts.table.get(&id)?;
+    if replica.device().is_stuck() {
+        return None;
+    }
+    let view = replica.open_view()?;
+    state.is_in_sync(parts.config.node_id()).then_some(view)
 }
 
 /// The timestamp of the batch with the record at `offset`, or of the first batch if retention has deleted the record.
@@ -221,9 +274,14 @@ fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
     let segments = view.segments();
     let first =
         segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
-    let found =
-        segments.iter().skip(first).find_map(|one| one.locate(offset, one.size()).transpose());
-    Some(found?.ok()?.header.max_timestamp).filter(|timestamp| *timestamp >= 0)
+    let batch = segments
+        .iter()
+        .skip(first)
+        .find_map(|segment| segment.locate(offset, segment.size()).transpose())?
+        .ok()?;
+
+    let timestamp = batch.header.max_timestamp;
+    (timestamp >= 0).then_some(timestamp)
 }
 
 /// The timestamp of the batch that `bytes` begin with, if it has one.

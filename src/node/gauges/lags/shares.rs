@@ -30,31 +30,47 @@ type Read = (Vec<Position>, Millis);
 pub(super) struct SharePositions(Mutex<HashMap<Arc<str>, Read>>);
 
 impl SharePositions {
-    /// Reads the positions of the share groups among `surveyed`. A group without an answer in time keeps its last ones.
+    /// Returns the `surveyed` groups, the share groups among them with their positions.
+    ///
+    /// A share group without an answer in time keeps its last positions for up to [`KEPT_MS`]. The
+    /// positions of groups that are no longer surveyed are forgotten.
     pub(super) async fn add_to(
         &self,
         context: &Arc<Context>,
         surveyed: Vec<Surveyed>,
     ) -> Vec<Group> {
-        let is_share = |group: &Surveyed| group.protocol == "share";
-        let ids = surveyed.iter().filter(|group| is_share(group));
-        self.read(context, ids.map(|group| group.group_id.clone()).collect()).await;
-        let (mut known, now) = (self.0.lock(), context.clock.monotonic());
-        let mut earlier = std::mem::take(&mut *known);
-        let group = |surveyed: Surveyed| {
-            if !is_share(&surveyed) {
-                return Group { surveyed, shared: Some(Vec::new()) };
-            }
-            let read = earlier.remove(&surveyed.group_id).filter(|(_, at)| now - at < KEPT_MS);
-            known.extend(read.clone().map(|read| (surveyed.group_id.clone(), read)));
-            Group { surveyed, shared: read.map(|(positions, _)| positions) }
-        };
-        surveyed.into_iter().map(group).collect()
+        let share_ids = surveyed
+            .iter()
+            .filter(|group| is_share_group(group))
+            .map(|group| group.group_id.clone())
+            .collect();
+        self.read(context, share_ids).await;
+
+        let mut cache = self.0.lock();
+        let now = context.clock.monotonic();
+        let mut earlier = std::mem::take(&mut *cache);
+        let mut groups = Vec::with_capacity(surveyed.len());
+        for surveyed in surveyed {
+            let shared = if !is_share_group(&surveyed) {
+                Some(Vec::new())
+            } else if let Some((positions, read_at)) = earlier.remove(&surveyed.group_id)
+                && now - read_at < KEPT_MS
+            {
+                cache.insert(surveyed.group_id.clone(), (positions.clone(), read_at));
+                Some(positions)
+            } else {
+                None
+            };
+            groups.push(Group { surveyed, shared });
+        }
+        groups
     }
 
+    /// Reads the positions of the groups `ids` into the cache, for at most [`WAIT_MAX`].
     async fn read(&self, context: &Arc<Context>, mut ids: Vec<Arc<str>>) {
         // The timeout may not be enough for all groups, so those with the stalest positions are read first.
-        ids.sort_by_cached_key(|id| self.0.lock().get(id).map(|(_, at)| *at));
+        ids.sort_by_cached_key(|id| self.0.lock().get(id).map(|(_, read_at)| *read_at));
+
         let mut ids = ids.into_iter();
         let mut asked = JoinSet::new();
         let until = Instant::now() + WAIT_MAX;
@@ -71,41 +87,60 @@ impl SharePositions {
     }
 }
 
-/// The positions of a group in the partitions that it has begun to read; none after an error.
+fn is_share_group(group: &Surveyed) -> bool {
+    group.protocol == "share"
+}
+
+/// Reads the positions of a share group in the partitions that it has begun to read. Returns `None`
+/// after any error.
+///
+/// The group coordinator knows the partitions, and the share coordinators know the positions.
 async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
     let asked = Box::new(ShareRequest::Partitions { group_id: group_id.to_owned() });
     let reply = context.groups.ask(group_id, GroupRequest::Share(asked)).await.ok()?;
     let GroupReply::Share(reply) = reply else { return None };
     let ShareReply::Partitions(topics) = *reply else { return None };
+
     let image = context.image.load_full();
-    let mut positions = Vec::new();
-    let partition = |partition| PartitionData { partition, leader_epoch: -1, ..Default::default() };
-    let topics = topics.into_iter().filter(|(id, _)| image.topics.by_id(*id).is_some()).map(
-        |(topic_id, partitions)| ReadStateSummaryData {
+    let topics: Vec<_> = topics
+        .into_iter()
+        .filter(|(id, _)| image.topics.by_id(*id).is_some())
+        .map(|(topic_id, partitions)| ReadStateSummaryData {
             topic_id,
-            partitions: partitions.into_iter().map(partition).collect(),
+            partitions: partitions
+                .into_iter()
+                .map(|partition| PartitionData {
+                    partition,
+                    leader_epoch: -1,
+                    ..Default::default()
+                })
+                .collect(),
             ..Default::default()
-        },
-    );
-    let group_id = group_id.to_owned();
-    let topics: Vec<_> = topics.collect();
+        })
+        .collect();
     if topics.is_empty() {
-        return Some(positions);
+        return Some(Vec::new());
     }
+
+    let group_id = group_id.to_owned();
     let request = ReadShareGroupStateSummaryRequest { group_id, topics, ..Default::default() };
+    let mut positions = Vec::new();
     for topic in context.share_persister.summary(request).await.results {
         let name = image.topics.name(topic.topic_id)?;
         for state in topic.partitions {
             if state.error_code != 0 {
                 return None;
             }
-            positions.extend((state.start_offset >= 0).then(|| Position {
+            if state.start_offset < 0 {
+                continue;
+            }
+            positions.push(Position {
                 topic: name.clone(),
                 partition: state.partition,
                 offset: state.start_offset,
                 // A coordinator that does not count completed deliveries (KIP-1226) returns −1.
                 finished: Offset::from(state.delivery_complete_count.max(0)),
-            }));
+            });
         }
     }
     Some(positions)
