@@ -218,6 +218,8 @@ impl Call {
 
     /// Records an authorization decision in the audit topic, unless it is a denied probe, a routine
     /// request between nodes, or left out by the audit's settings.
+    ///
+    /// A probe is a check that only finds out what the caller may do: its denial fails no request.
     fn record_in_audit_topic(&self, line: &AuditLine<'_>) {
         let Some(audit) = &self.context.audit else { return };
         let permission = line.permission;

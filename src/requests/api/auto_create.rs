@@ -71,6 +71,7 @@ async fn create_by(
     let topics = valid.iter().map(|name| new_topic(&config, name)).collect();
     let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS as i32, ..Default::default() };
+    // Topics that break the operator's rules for topics may be taken out of the request here.
     let refused_by_rules = topic_rules::refuse_topics(context, &mut request).await;
     let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
     let response = tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
@@ -86,6 +87,7 @@ async fn create_by(
             }
         }
     } else {
+        // The controller has not answered. After this error the client asks again.
         errors.extend(valid.iter().map(|name| (name.clone(), ErrorCode::UnknownTopicOrPartition)));
     }
 

@@ -284,10 +284,11 @@ impl Clients {
         }
     }
 
-    /// Reports all clients, or only those that have used `topic`. Deleted topics are forgotten on
-    /// the way.
+    /// Reports the counts of all clients, or only of those that have used `topic`. It also removes
+    /// deleted topics from each client's entry.
     fn report(&self, image: &Image, topic: Option<TopicId>) -> Report {
         let mut entries = Vec::from_iter(self.table.lock().by_identity.clone());
+        // The shared entry for evicted clients is reported with an empty identity.
         entries.push((Identity::default(), self.others.clone()));
 
         let mut clients = Vec::new();
@@ -302,7 +303,8 @@ impl Clients {
                     clients.push(usage.snapshot(identity, *last_uses));
                 }
             } else {
-                let client = usage.snapshot(identity, [None; 2]);
+                let no_last_uses = [None; 2];
+                let client = usage.snapshot(identity, no_last_uses);
                 if client.requests > 0 {
                     clients.push(client);
                 }

@@ -80,12 +80,14 @@ pub(super) async fn validate_all<'a, R>(
     // type.
     let check_resource = async |resource: &'a R| {
         let id = resource_id(resource);
-        let kind = ResourceType(id.0);
+        let (type_code, _) = id;
+        let kind = ResourceType(type_code);
         let named_once = check_once(&occurrences, normalize_id(id));
 
         if let Some(permission) = logger_permission
             && kind == ResourceType::BROKER_LOGGER
         {
+            // Log levels need this one permission, so it stands for all three.
             check_granted(call, [permission; 3], id).await?;
             named_once?;
             return validate(resource).map(drop);
@@ -134,7 +136,7 @@ async fn check_certificates(
         .map_err(|why| dynamic::refused_by_component(&why))
 }
 
-/// Forwards the resources that are not settled yet through `ask`, and returns the results of all
+/// Forwards the resources that have no result yet through `ask`, and returns the results of all
 /// resources in the request's order.
 ///
 /// `local_results` has an entry for each resource: an error, a finished result, or `Ok(None)` if
@@ -277,7 +279,8 @@ pub(super) fn validate_broker_changes(
     name: &str,
     changes: &[Change<'_>],
 ) -> Result<Config, ApiError> {
-    if !name.is_empty() {
+    let per_broker = !name.is_empty();
+    if per_broker {
         check_node(config, name)?;
     }
 
@@ -286,7 +289,8 @@ pub(super) fn validate_broker_changes(
         .get(ResourceType::BROKER, name)
         .map(|settings| (**settings).clone())
         .unwrap_or_default();
-    let mut after = dynamic::still_valid(current, !name.is_empty());
+    // Apply the changes to a copy of the stored settings, without those that are no longer valid.
+    let mut after = dynamic::still_valid(current, per_broker);
     for change in changes {
         let key = change.name;
         if matches!(change.operation, Operation::Append | Operation::Subtract) {
@@ -303,7 +307,7 @@ pub(super) fn validate_broker_changes(
         }
     }
 
-    validate_dynamic_settings(config, &after, !name.is_empty())
+    validate_dynamic_settings(config, &after, per_broker)
 }
 
 /// Validates the dynamic settings that this broker (`per_broker`), or all brokers, would have. Returns the

@@ -31,8 +31,10 @@ impl Context {
         replica.still_leads().await && self.is_confirmed(&id).await
     }
 
-    /// Whether the controller confirms this node as the leader. It is asked only if a replica outside the in-sync set
-    /// could be elected.
+    /// Whether the controller confirms this node as the leader of the partition `id`.
+    ///
+    /// The controller is asked only if the partition has eligible leader replicas (`elr`), which
+    /// could be elected from outside the in-sync set. Otherwise the result is `true`.
     async fn is_confirmed(&self, id: &TopicIdPartition) -> bool {
         let image = self.image();
         let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
@@ -42,6 +44,7 @@ impl Context {
             return true;
         }
 
+        // The controller accepts a proposal of the in-sync set only from the current leader.
         let broker_epoch = |node| image.cluster.broker(node).map_or(-1, |broker| broker.epoch);
         let unchanged = Proposal {
             leader_epoch: partition.leader_epoch,

@@ -59,6 +59,7 @@ impl Rights<'_> {
 pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     let history = &call.context.history;
     let mut answer = Answer { is_current: history.refresh(REFRESH_MAX).await, ..Answer::default() };
+    // The caller's rights on the cluster, on topics and on groups, in this order.
     let mut rights = [
         [&permissions::EVENTS, &permissions::EVENTS_OF_CONFIGS],
         [&permissions::TOPIC_EVENTS, &permissions::TOPIC_CONFIG_EVENTS],
@@ -67,12 +68,13 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     .map(|permissions| Rights { call, permissions, decided: Default::default() });
 
     let mut lacks_groups = false;
-    let mut wanted = Vec::new();
+    let mut matching = Vec::new();
     for json in history.since(question.since) {
         let Ok(event) = decode::<Event>(&*json) else { continue };
+        // The events of encrypted groups are stored without the group's name.
         lacks_groups |= event.is_private && event.group == HIDDEN;
         if is_wanted(&event, question) {
-            wanted.push(((event.time, event.run, event.number), json));
+            matching.push(((event.time, event.run, event.number), json));
         }
     }
     if lacks_groups {
@@ -81,13 +83,14 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     }
 
     // Begin with the latest event, so that an answer that is too large loses the oldest ones.
-    wanted.sort_unstable();
+    matching.sort_unstable();
     let mut bytes = 0;
-    for ((time, ..), json) in wanted.into_iter().rev() {
+    for ((time, ..), json) in matching.into_iter().rev() {
         let Ok(event) = decode(&*json) else { continue };
         let Some(event) = redact(event, question, &mut rights).await else { continue };
         bytes += json.len();
         if bytes > ANSWER_BYTES_MAX {
+            // Round up to the next second, so that the next question includes this event.
             let until = iso(time / 1_000 + 1);
             answer.gaps.push(format!(
                 "These are only the latest events. Ask for those until {until} to see more."
@@ -98,7 +101,8 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     }
     answer.events.reverse();
 
-    // The gaps in the history of single nodes are only for callers who may describe the cluster.
+    // Find the nodes whose gaps in the history are reported. That needs the right to describe the
+    // cluster.
     let mut nodes = BTreeSet::new();
     let [cluster_rights, ..] = &mut rights;
     if !cluster_rights.allow(CLUSTER_NAME, &Kind::Node).await {
@@ -163,6 +167,8 @@ async fn redact(
         sees_cluster && event.class() == Class::Decisions && event.change.is_none();
     let is_shown_without_topics =
         is_cluster_decision && (question.topic.is_none() || event.lacks_topics());
+
+    // Put back only the topics that are shown. `more` counts the partitions that are not named.
     for (name, partitions) in std::mem::take(&mut event.topics) {
         if question.topic.as_ref().is_none_or(|topic| *topic == name)
             && topics.allow(&name, &event.kind).await

@@ -17,6 +17,7 @@ pub(super) async fn latest_offsets(
     let mut results = BTreeMap::new();
     let mut elsewhere: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
 
+    // Answer the partitions that this node leads, and sort the others by their leaders.
     for id in partitions {
         let registered = image.topics.partition_by_id(id.topic_id, id.partition);
         let result = match registered.map(|partition| partition.leader()) {
@@ -44,9 +45,9 @@ pub(super) async fn latest_offsets(
         // out.
         let code = response.as_ref().err().copied().unwrap_or(ErrorCode::UnknownServerError);
         results.extend(partitions.iter().map(|id| (*id, Err(code))));
-        for (place, offset) in response.into_iter().flat_map(offsets::listed) {
-            let Some(topic_id) = image.topics.id(&place.topic) else { continue };
-            let id = TopicIdPartition { topic_id, partition: place.partition };
+        for (target, offset) in response.into_iter().flat_map(offsets::listed) {
+            let Some(topic_id) = image.topics.id(&target.topic) else { continue };
+            let id = TopicIdPartition { topic_id, partition: target.partition };
             results.insert(id, offset.map_err(ErrorCode::from));
         }
     }

@@ -77,6 +77,7 @@ pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
             is_large.then_some(Work::Reading)
         }
         ElectLeaders => Some(Work::Change),
+        // The other requests for the controller, those between nodes, and all the rest.
         _ if api.is_forwardable() => is_large.then_some(Work::Change),
         _ if api.is_cluster_action() => None,
         _ => (body.remaining() > HUGE_REQUEST_BYTES).then_some(Work::Change),

@@ -94,14 +94,15 @@ impl Measured {
         self.slot
     }
 
-    /// Polls the handler, and records the time once the answer is ready. `moment` is read only after the handler has
-    /// run.
+    /// Polls the handler, and records its times and errors in `metrics` once the answer is ready.
+    /// `moment` is a shared reading of the clock, which is taken only after the handler has run.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         metrics: &Metrics,
         moment: &mut Moment,
     ) -> Poll<Answer> {
+        // The meter counts the time on this thread, for the client's quota on request time.
         let polled = match &self.meter {
             None => self.answer.as_mut().poll(cx),
             Some(meter) => {
@@ -113,7 +114,8 @@ impl Measured {
         };
 
         let Poll::Ready(answer) = polled else {
-            // A permission check that has got no answer from the policy server never returns.
+            // A permission check that has got no answer from the policy server never returns. It
+            // sets this flag instead, so that the connection is closed.
             if self.is_undecided.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed)) {
                 return Poll::Ready(Answer::Close);
             }
@@ -136,6 +138,7 @@ impl Measured {
             };
             vltava_observers::traces::end(asked, self.began, took, errors);
         }
+
         if let Answer::Frame(outgoing) | Answer::Last(outgoing) = &answer
             && !outgoing.errors.is_empty()
         {

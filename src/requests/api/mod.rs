@@ -57,7 +57,7 @@
 //! * `producer_ids.rs` hands out producer ids.
 //! * `injected/`: the faults of `dev --test`.
 //! * `masks/` masks fields for readers without the right.
-//! * `moved.rs` sends clients on after a switch.
+//! * `moved.rs` redirects clients after a planned switchover to another cluster.
 //! * `auto_create.rs` creates topics on demand.
 //! * `clients.rs` counts what each client costs.
 
@@ -270,6 +270,7 @@ pub fn dispatch(
             session.intern_client_id(client_id)
         })?;
     #[cfg(debug_assertions)]
+    // A point at which tests of debug builds can inject a fault.
     vltava_runtime::faults::pass("request", client_id.as_deref().unwrap_or_default());
 
     // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
@@ -282,7 +283,9 @@ pub fn dispatch(
         principal: session.authentication.principal().clone(),
         peer: session.peer.ip(),
     });
-    let is_undecided = context.policy.as_ref().map(|_| Arc::default());
+
+    // With a policy server, a permission check sets this flag if it gets no answer.
+    let is_undecided = if context.policy.is_some() { Some(Arc::default()) } else { None };
     let call = Call {
         api: row.key,
         context: context.clone(),
@@ -295,6 +298,9 @@ pub fn dispatch(
     };
     context.clients.register_connection(session, row.key);
 
+    // The request is answered in one of three ways. Its client may be sent to another broker or
+    // cluster. A long request, whose work grows with the cluster, runs on another thread. All others
+    // go to their handler here, through the faults that a test may have injected.
     let redirection = redirect(&call, &reader)?;
     let long_work = if context.long.is_on() { long::work(row.key, version, &reader) } else { None };
     let answer = if let Some(answer) = redirection {

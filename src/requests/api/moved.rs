@@ -1,4 +1,5 @@
-//! Redirects clients after a switch has moved all topics to another cluster.
+//! Redirects clients after a switch: a planned move of all topics and clients to another cluster,
+//! the successor, which has mirrored this one over a link.
 //!
 //! Metadata and FindCoordinator get the other cluster's answers, as far as this cluster's ACLs
 //! allow, with the addresses of its listener of the same name. All other requests get an error
@@ -48,6 +49,9 @@ pub(super) fn redirect_to_successor(
     reader: &Reader,
 ) -> Result<Option<Pending>, Refusal> {
     let Some(switch) = switches::moved(&call.context.image.load()) else { return Ok(None) };
+
+    // Some connections stay here: those of listeners that the operator has exempted, and those of
+    // Vltava's own nodes and tools.
     let is_kept_listener =
         switch.terms.kept_listeners.iter().any(|name| **name == *call.session.listener);
     if is_kept_listener
@@ -58,6 +62,8 @@ pub(super) fn redirect_to_successor(
         return Ok(None);
     }
 
+    // Relay the two requests that find brokers. For the others, choose the error after which a
+    // client sends one of those two.
     let code = match call.api {
         ApiKey::Metadata => {
             let request = decode(call, reader.clone())?;
@@ -201,7 +207,8 @@ async fn ask_successor<R: Request>(
 }
 
 /// Answers a Metadata request with the other cluster's brokers and topics, without the topics that
-/// this cluster's ACLs hide from the caller.
+/// this cluster's ACLs hide from the caller. Returns `None`, which closes the connection, if the
+/// other cluster cannot be asked over `link`.
 async fn relay_metadata(call: Call, link: String, request: MetadataRequest) -> Option<Answer> {
     // In version 0, an empty list asks for all topics.
     let topics = request.topics.filter(|topics| call.version > 0 || !topics.is_empty());
@@ -252,13 +259,15 @@ async fn relay_metadata(call: Call, link: String, request: MetadataRequest) -> O
 }
 
 /// Answers a FindCoordinator request with the other cluster's coordinators, for the keys that this
-/// cluster's ACLs allow. Only keys of groups and transactions are answered.
+/// cluster's ACLs allow. Returns `None`, which closes the connection, if the other cluster cannot
+/// be asked, or if the keys are neither groups nor transactional ids.
 async fn relay_find_coordinator(
     call: Call,
     link: String,
     request: FindCoordinatorRequest,
 ) -> Option<Answer> {
     let permission = match request.key_type {
+        // Key type 0 is a consumer group, and 1 a transactional id.
         0 => &permissions::FIND_GROUP,
         1 => &permissions::FIND_TRANSACTION,
         _ => return None,
@@ -275,6 +284,8 @@ async fn relay_find_coordinator(
     };
     let (mut response, successor) = ask_successor(&call, &link, &request).await?;
 
+    // Give each coordinator the address of the successor's listener. A client that is stuck to its
+    // old coordinator connection needs an error first, to forget that address.
     for coordinator in &mut response.coordinators {
         let key = std::mem::take(&mut coordinator.key);
         let node_id = coordinator.node_id;

@@ -52,6 +52,7 @@ pub(super) async fn refuse_diskless(
 async fn find_obstacle(call: &Call) -> Option<(ErrorCode, String)> {
     if call.session.kind == ListenerKind::Controller {
         // A controller cannot reach the brokers. A Vltava broker that forwards the request has already checked them.
+        // Only the session of an enveloped request has `misdirected`.
         let is_forwarded = call.session.misdirected.is_some();
         let was_checked = is_forwarded
             && call.session.software.get().is_none_or(|(name, _)| identity::is_own(name));
@@ -69,6 +70,7 @@ async fn find_obstacle(call: &Call) -> Option<(ErrorCode, String)> {
         return Some((ErrorCode::InvalidConfig, why));
     }
 
+    // Ask all other brokers at once.
     let others = image.cluster.brokers.keys().copied().filter(|node| *node != context.node_id);
     let questions = others.map(async |node| {
         match timeout(ANSWER_MAX, context.brokers.serves_diskless(node)).await {

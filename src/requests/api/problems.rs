@@ -86,6 +86,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     problems.extend(losses(context));
     problems.extend(unreadable_problem(context));
 
+    // Readers of masked fields get no records while a record's schema is missing.
     for (partition, wait) in context.schemas.waits.lasting().into_iter().take(NAMED_MAX) {
         let place = if wait.offset < 0 {
             partition.to_string()
@@ -111,8 +112,8 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     problems
 }
 
-/// The problems that may have cost acknowledged records: records that are set aside, a journal that
-/// could not be replayed, and replicas that differ.
+/// The problems that may have cost acknowledged records: records that were removed from a log and
+/// saved beside it ("set aside"), a journal that could not be replayed, and replicas that differ.
 fn losses(context: &Context) -> Vec<Problem> {
     let subject = "records that may have been acknowledged are set aside";
     let mut problems = Vec::from_iter(set_aside_problem(context, Kind::Aside, subject));
@@ -125,6 +126,7 @@ fn losses(context: &Context) -> Vec<Problem> {
         )));
     }
 
+    // The background comparison of replicas has found these. Only the first few are named.
     let findings =
         context.comparer.as_ref().map(|comparer| comparer.findings()).unwrap_or_default();
     problems.extend(findings.iter().take(NAMED_MAX).map(|finding| {
@@ -156,7 +158,8 @@ fn unreadable_problem(context: &Context) -> Option<Problem> {
     (count > 0).then(|| Code::Unreadable.problem(text))
 }
 
-/// The things that an operator should know, although the node works.
+/// Lists what an operator should know although the node works: warnings about safety, data that is
+/// set aside on the disk, replicas that do not lead, and compaction that waits for a broker.
 fn notices(context: &Context) -> Vec<Problem> {
     let mut safeguards = context.notices.lock().clone();
     safeguards.extend(support::warnings(&context.image(), &context.config.load()));
@@ -170,6 +173,7 @@ fn notices(context: &Context) -> Vec<Problem> {
         "records behind a damaged batch are set aside",
     ));
 
+    // A yielding replica gives up its leadership. Such replicas are listed by their cause.
     let mut yielding: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for replica in context.partitions.all() {
         if replica.status() == Status::Yielding

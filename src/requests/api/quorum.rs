@@ -62,6 +62,7 @@ pub(super) async fn change_voters<R: Request>(
 ) -> Result<R::Response, ApiError> {
     let is_broker = call.session.kind == ListenerKind::Broker;
 
+    // `local` runs if the active controller is on this node.
     let local = async |_: &ControllerHandle| {
         match call.context.quorum.change_voters(change.clone()).await {
             // Another node leads by now, and is asked instead.

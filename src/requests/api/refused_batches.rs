@@ -194,6 +194,8 @@ impl RefusedBatches {
         now: Millis,
         change: impl FnOnce(Option<Earliest>) -> Option<Earliest>,
     ) -> Option<Earliest> {
+        // Entries expire by generations: when the young one is full or old enough, it replaces the
+        // old one, whose entries are dropped. An entry that is used moves to the young one.
         let mut generations = self.generations.lock();
         if generations.young.len() >= GENERATION_MAX || now - generations.since >= GENERATION_MS {
             for ((_, partition), producer_id, _) in generations.old.keys() {
@@ -206,7 +208,10 @@ impl RefusedBatches {
         let key = (place, batch.producer_id, batch.epoch);
         let before = generations.young.remove(&key).or_else(|| generations.old.remove(&key));
         let after = change(before);
-        let count = self.count(place.1, batch.producer_id);
+
+        // Keep the count of entries up to date. It rises first, so that it is never too low.
+        let (_, partition) = place;
+        let count = self.count(partition, batch.producer_id);
         count.fetch_add(after.is_some().into(), Ordering::AcqRel);
         count.fetch_sub(before.is_some().into(), Ordering::AcqRel);
         generations.young.extend(after.map(|earliest| (key, earliest)));

@@ -84,11 +84,14 @@ impl ResponseMemory {
         Charge { memory: self.clone(), client: client.cloned(), bytes }
     }
 
-    /// Charges the memory of `outgoing` until its last piece has been sent. Until then the response
-    /// also holds a clone of `connection`.
+    /// Counts the memory of the response `outgoing` against the limit, until its last piece has been
+    /// sent. Until then the response also holds a clone of `connection`, whose reference count tells
+    /// that the connection has an unsent response.
+    ///
+    /// `reserved` is room that the request has already waited for.
     ///
     /// # Errors
-    /// There is no room, and none was `reserved`. The error is the room to wait for.
+    /// There is no room, and none was reserved. The error is the room to wait for.
     pub(super) fn admit(
         self: &Arc<Self>,
         client: &Arc<Usage>,
@@ -111,12 +114,14 @@ impl ResponseMemory {
         let mut shared_charges = self.shared.lock();
         let mut shared =
             shared_key.and_then(|shared_key| shared_charges.get(&shared_key)?.upgrade());
+
         let is_paid = reserved.is_some() || (shared.is_some() && own_bytes <= FREE_BYTES);
         let need = Need { bytes, is_urgent: shared_key.is_some() };
         if !is_paid && !self.has_room(client, need) {
             return Err(need);
         }
 
+        // The first response with this shared piece pays for it. Expired entries are dropped too.
         if let Some(key @ (_, len)) = shared_key
             && shared.is_none()
         {
@@ -132,6 +137,7 @@ impl ResponseMemory {
             Some(Part::Bytes(piece)) => piece.freeze(),
             Some(Part::Shared(piece)) => piece,
             Some(file) => {
+                // A part of a file cannot carry the charges, so the response goes uncounted.
                 outgoing.tail.push(file);
                 return Ok(());
             }

@@ -1,5 +1,6 @@
-//! The parts of Iceberg tables that handlers use: the writers' reads and commits, and their reports. The crate `tables`
-//! has the writers.
+//! The parts of Iceberg tables that handlers use. A broker can copy a topic into an Apache Iceberg
+//! table, with a writer from the crate `tables`. Here are the writers' reads and commits, and their
+//! reports.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -64,7 +65,8 @@ pub(super) async fn is_encrypted(replica: &Arc<Replica>) -> Result<bool, ErrorCo
 }
 
 /// Passes the change of a table's entry to the controller: a broker's commit, or an operator's
-/// command. A request with an order for the table's writer is answered here instead.
+/// command. The entry, in the cluster's metadata, names the table's current metadata file. A
+/// request with an order for the table's writer is answered here instead.
 pub(super) async fn alter(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
@@ -78,6 +80,7 @@ pub(super) async fn alter(
         return Ok(response);
     }
 
+    // A broker has the first of these permissions, and an operator the second.
     if !call.may_cluster(&permissions::COMMIT_TABLE).await {
         call.check_cluster(&permissions::ALTER_TABLE).await?;
     }
@@ -223,7 +226,9 @@ fn problem(code: Code, topic: &str, text: &str) -> Problem {
         .of_topic(topic, format!("a table {state}"))
 }
 
-/// The problems in the report of the `writer` of the table of `topic`.
+/// Turns the report of the `writer` of the table of `topic` into problems for the operator: the
+/// table is behind, differs from the topic, shows fields that should be masked, or has records that
+/// fit no columns.
 fn writer_problems(
     context: &Context,
     image: &Image,
@@ -233,6 +238,7 @@ fn writer_problems(
     let now = context.clock.now();
     let mut problems = Vec::new();
     let mut add = |code: Code, text: String| problems.push(problem(code, topic, &text));
+    // A count is reported only for some time after it last grew.
     let recent = |count: Count| {
         count.last.is_some_and(|last| last > now - REPORTED_MS).then_some(count.total)
     };

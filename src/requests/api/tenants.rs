@@ -1,4 +1,5 @@
-//! Holds tenants to their limits of disk space, and tells them what they use.
+//! Holds tenants to their limits of disk space, and tells them what they use. A tenant is the set
+//! of topics whose names begin with one prefix, and its limit applies to each broker.
 //!
 //! A leader refuses records while any broker with a replica is at the limit, because a follower cannot refuse them.
 
@@ -103,6 +104,7 @@ pub async fn look(context: &Arc<Context>) {
         return;
     }
 
+    // A limit of space also needs the usage on the other brokers.
     if limits.iter().any(|tenant| tenant.bytes_max.is_some()) {
         ask_others(context, &image).await;
     }
@@ -122,6 +124,7 @@ pub async fn look(context: &Arc<Context>) {
     let now = context.clock.now();
     for replica in &due {
         if !context.partitions.deletions().is_paused() {
+            // A failure or a timeout is ignored: the next round tries again.
             drop(
                 timeout(WAIT_MAX, replica.with_log_blocking(move |log| log.drop_deleted(now)))
                     .await,
@@ -180,6 +183,7 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
         tenant.partitions = tenants::partitions(image, &tenant.prefix);
         let Some(limit) = tenant.bytes_max else { continue };
 
+        // Find the brokers where the tenant is at its limit: this one, or others by their reports.
         let mut full_brokers = BTreeSet::new();
         if tenant.bytes >= limit {
             full_brokers.insert(context.node_id);
@@ -193,6 +197,7 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
             continue;
         }
 
+        // A full tenant may still write some tombstones: a tenth of its limit, and at least 1 MiB.
         new_allowances.insert(tenant.prefix.clone(), (limit / 10).max(1 << 20));
         for (replica, registration) in replicas {
             if full_brokers.iter().any(|broker| registration.is_replica(*broker)) {
@@ -207,6 +212,7 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
     allowances.extend(new_allowances);
     drop(allowances);
 
+    // Set the flag on the replicas that must refuse now, and clear it on those that did before.
     let refused_before =
         std::mem::replace(&mut *state.refusing.lock(), refusing.values().cloned().collect());
     for replica in refused_before.iter().chain(refusing.values()) {

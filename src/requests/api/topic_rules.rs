@@ -57,7 +57,8 @@ fn take_refused<T, R>(
     refused
 }
 
-/// Removes the topics that would break a rule, and returns their results.
+/// Removes from `request` the topics that would break one of the operator's rules for topics, and
+/// returns their results. Does nothing if the controller checks the rules itself.
 pub(super) async fn refuse_topics(
     context: &Context,
     request: &mut CreateTopicsRequest,

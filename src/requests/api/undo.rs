@@ -1,4 +1,5 @@
-//! The parts of requests that serve `vltava undo`. They need the right to alter the cluster.
+//! The parts of requests that serve `vltava undo`, which restores deleted topics and records for a
+//! limited time. They need the right to alter the cluster.
 
 use super::context::{Call, Context};
 use super::permissions;
@@ -16,10 +17,11 @@ use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, Creat
 use vltava_replicas::partition::undo::holdings;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
-/// If the tags of a request ask what can be undone, adds this broker's holdings to the tags of the
-/// response.
+/// If the tagged fields of a request ask what can be undone, adds the answer to those of the
+/// response: this broker's [`Holdings`], the deleted data that it still has on its disks.
 ///
-/// The question is empty for `vltava undo` itself, and has the name of a topic for a purge.
+/// The question is empty for `vltava undo` itself. It has the name of a topic for a purge, which
+/// removes that topic's deleted data for good.
 pub(super) async fn list(
     call: &Call,
     request_tags: &UnknownTags,
@@ -31,7 +33,7 @@ pub(super) async fn list(
     let Some(logs) = &context.logs else { return Ok(()) };
 
     let topic = std::str::from_utf8(topic).ok().filter(|topic| !topic.is_empty());
-    let shown = *context.shown.borrow();
+    let applied_offset = *context.shown.borrow();
     let image = context.image();
     let config = context.config.load_full();
     let window_ms = config.undo_window_ms();
@@ -39,6 +41,7 @@ pub(super) async fn list(
 
     // A purge reads the disks themselves, and needs no offsets of groups.
     let needs_offsets = window_ms > 0 && topic.is_none();
+    // Whether the group coordinators are still saving the offsets of deleted topics.
     let is_keeping = needs_offsets && !has_kept(context, &image).await;
     // The partitions of the offsets topic for which another broker has to answer.
     let unasked = match image.topics.by_name(OFFSETS_TOPIC) {
@@ -58,7 +61,7 @@ pub(super) async fn list(
     }
 
     let now = context.clock.now();
-    let offset = shown.max(image.provenance.offset);
+    let offset = applied_offset.max(image.provenance.offset);
     let answer = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..on_disk };
     response_tags.push(tag::UNDO, encode(&answer).as_bytes());
     Ok(())
@@ -89,6 +92,7 @@ async fn has_kept(context: &Context, image: &Image) -> bool {
         .map(|partition| context.transactions.send(partition, TransactionRequest::Survey))
         .collect();
 
+    // A shard that answers has loaded. Any failure counts as not finished.
     for reply in group_replies {
         let Ok(reply) = reply else { return false };
         let Ok(GroupReply::HasApplied(true)) = reply.await else { return false };
@@ -100,8 +104,10 @@ async fn has_kept(context: &Context, image: &Image) -> bool {
     context.partitions.has_kept(offset)
 }
 
-/// Removes from `request` the topics that restore a deleted topic without the caller's permission,
-/// and returns their results.
+/// Removes from `request` the topics that the caller may not restore, and returns their results.
+///
+/// A new topic restores a deleted one if it has the setting [`UNDO_SOURCE`]. That needs `Alter` on
+/// the cluster, and `Read` on the deleted topic.
 pub(super) async fn refuse_sources(
     call: &Call,
     request: &mut CreateTopicsRequest,

@@ -22,7 +22,8 @@ pub async fn answer(context: &Context, positions: &[Position]) -> Vec<Option<Unr
     answers
 }
 
-/// Describes the records from `position` on, and the retention that threatens them.
+/// Describes the records from `position` on, and the retention that threatens them. Returns `None`
+/// if this node does not lead the partition, or if its log is not open or cannot be read.
 async fn unread_after(context: &Context, position: &Position) -> Option<Unread> {
     let replica =
         context.partitions.find(&TopicPartition::new(&position.topic, position.partition))?;
@@ -71,6 +72,7 @@ fn with_first_record(
 ) -> Option<Unread> {
     let segments = view.segments();
     for _ in 0..SKIPPED_MAX {
+        // Find the next batch, in the segment that contains `from` or in a later one.
         let first =
             segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
         let next_batch = segments.iter().enumerate().skip(first).find_map(|(index, segment)| {
@@ -97,6 +99,7 @@ fn with_first_record(
             }
         }
 
+        // The unread bytes reach from this batch to the end of the log.
         let size: u64 = segments.iter().skip(segment_index).map(|segment| segment.size()).sum();
         return Some(Unread {
             waits: true,
@@ -106,5 +109,7 @@ fn with_first_record(
             ..unread
         });
     }
+
+    // There is no such batch, or too many had to be skipped.
     Some(unread)
 }

@@ -159,10 +159,11 @@ async fn ask(
         producer_epoch: beginning.producer_epoch,
         partitions: vec![partition],
         verify_only,
+        // The transaction version: from 2 on, brokers add partitions for their clients.
         client_version: if verify_only { 0 } else { 2 },
     };
     match ask_here(context, transactional_id, request).await {
-        // A deletion before the decision would have missed this transaction.
+        // If the topic was deleted before the decision, its deletion has missed this transaction.
         Ok(_) if context.image().topics.by_id(topic_id).is_none() => {
             ErrorCode::UnknownTopicOrPartition
         }
@@ -218,19 +219,20 @@ impl BatchItem for PartitionOfTransaction {
     fn request(items: &[&Self]) -> AddPartitionsToTxnRequest {
         let mut transactions: Vec<AddPartitionsToTxnTransaction> = Vec::new();
         for item in items {
+            let (producer_id, producer_epoch) = item.producer;
             let existing = transactions
                 .iter()
                 .position(|transaction| transaction.transactional_id == item.transactional_id);
-            let index = existing.unwrap_or_else(|| {
+            let index = existing.unwrap_or(transactions.len());
+            if existing.is_none() {
                 transactions.push(AddPartitionsToTxnTransaction {
                     transactional_id: item.transactional_id.clone(),
-                    producer_id: item.producer.0,
-                    producer_epoch: item.producer.1,
+                    producer_id,
+                    producer_epoch,
                     verify_only: item.verify_only,
                     ..Default::default()
                 });
-                transactions.len() - 1
-            });
+            }
 
             let topics = &mut transactions[index].topics;
             let TopicPartition { topic, partition } = &item.partition;
@@ -240,6 +242,7 @@ impl BatchItem for PartitionOfTransaction {
                 None => topics.push(AddPartitionsToTxnTopic {
                     name: topic.clone(),
                     partitions: vec![*partition],
+                    // The topic's id tells it from a deleted topic of the same name.
                     unknown_tags: undo::naming(item.topic_id),
                 }),
             }
@@ -260,7 +263,8 @@ impl BatchItem for PartitionOfTransaction {
     }
 }
 
-/// Like `add_or_verify`, for a Produce request, with the error that the client gets.
+/// Asks the transaction's coordinator to add or verify the partition of a Produce request, and
+/// returns the error that the client gets.
 ///
 /// It retries for a short time while the previous transaction is still ending. Its markers are
 /// usually written within a millisecond or two, so the first retries come sooner than configured.

@@ -195,6 +195,8 @@ impl Connection {
             return Closed::ByPeer;
         }
 
+        // The client may still be sending, and its bytes are read and dropped for a while before the
+        // socket closes.
         let drain_max = match closed {
             Closed::Refused(_) | Closed::Frame(_) | Closed::Asked => closing::DRAIN_MAX,
             Closed::ShuttingDown => Duration::ZERO,
@@ -227,6 +229,8 @@ impl Connection {
         if let Some(usage) = self.session.usage.get() {
             usage.add_busy_time(took);
         }
+        // Long work is noted in the metrics, under the API of the last request, and makes a
+        // client's connection "heavy".
         if let Some(slot) = self.slot
             && is_long
         {
@@ -470,8 +474,9 @@ impl Connection {
         self.may_take() && !self.next_must_wait()
     }
 
-    /// Starts the requests that are completely received, until the time slice is over. Sets
-    /// `slice_end` if the slice has not begun yet. Returns whether any request was started.
+    /// Starts the requests that are completely received, until the time slice is over, after which the
+    /// thread's other connections get their turn. Sets `slice_end` if the slice has not begun yet.
+    /// Returns whether any request was started.
     fn take_frames(
         &mut self,
         slice_end: &mut Option<Instant>,
@@ -500,6 +505,7 @@ impl Connection {
             self.start(frame, moment, cx)?;
             started += 1;
 
+            // Reading the clock is costly, so several small requests share one reading.
             if is_large || started % CLOCKLESS_REQUESTS_MAX == 0 {
                 *moment = Moment::default();
             }
@@ -532,11 +538,12 @@ impl Connection {
         moment: &mut Moment,
         cx: &mut Context<'_>,
     ) -> Result<(), Closed> {
+        // A request begins with its API key.
         let key: [u8; 2] = frame.first_chunk().copied().unwrap_or_default();
         let bytes = frame.len();
 
-        // Some requests free their frame long before they are answered. Their memory is then
-        // charged to the frame itself.
+        // `share` is this connection's part of the memory for requests. Some requests free their
+        // frame long before they are answered, so their part is tied to the frame itself.
         let mut frame_share = None;
         if self.share.is_held()
             && (api::is_large_produce(&frame) || api::is_long_poll(&self.session, &frame))
@@ -547,9 +554,11 @@ impl Connection {
             frame_share = Some(share);
         }
 
+        // A broker may have declared that its further requests are on behalf of one of its clients.
         if let Some(successor) = self.session.successor.get().cloned() {
             self.session = successor;
         }
+        // The handler sets these two for its request, and they are read below.
         self.session.is_long.store(false, Ordering::Relaxed);
         self.session.collected.store(0, Ordering::Relaxed);
         let mut answer = api::dispatch(&self.context, &self.session, frame, moment.now())
@@ -560,6 +569,7 @@ impl Connection {
             usage.count_request(bytes);
         }
 
+        // Answers go out in order, so this one can be queued at once only if no other is waiting.
         if self.in_flight.is_empty() {
             let slot = answer.slot();
             *moment = Moment::default();
@@ -569,9 +579,11 @@ impl Connection {
             }
         }
 
-        // Checked only now, because the request may have begun or ended a stream.
+        // The request has to wait. Unless it is pipelined, it is a barrier for the next one. That
+        // is checked only here, because the request may have begun or ended a follower's stream.
         let barrier = !api::is_pipelined(&self.session, &key);
         let is_starting = self.session.is_long.load(Ordering::Relaxed);
+        // Batches that were collected for a diskless topic are not charged to the connection.
         let mut charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
         if let Some(share) = frame_share {
             share.lock().keep(std::mem::take(&mut charged));
@@ -603,6 +615,8 @@ impl Connection {
             }
         }
 
+        // Ask for the memory that the read may need. `share` is this connection's part of the
+        // memory for requests.
         let room = self.input.room_wanted();
         self.share.is_slow |=
             self.frame_began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
@@ -616,6 +630,7 @@ impl Connection {
             return Ok(false);
         }
 
+        // A large read takes long, so other threads are woken for their work first.
         before_copying(room);
         let read =
             self.input.poll_read(&mut self.stream, &mut self.share, cx).map_err(Closed::Io)?;
@@ -659,7 +674,8 @@ impl Connection {
         unfinished.stalls_at()
     }
 
-    /// Ends a connection that was idle or slow for too long, and wakes it when its mute ends.
+    /// Ends a connection that was idle or slow for too long. Also wakes it when its mute ends: the
+    /// time in which nothing is read from a client that is over a quota.
     ///
     /// The timer is moved to a later time only when it fires, so that it costs a busy connection
     /// nothing.

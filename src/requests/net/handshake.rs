@@ -65,8 +65,9 @@ pub(super) async fn greet(
 
     if let Some(tls) = &security.tls {
         let deadline = Instant::now() + HANDSHAKE_MAX.min(spec.idle_max);
-        // The first bytes tell later whether a failed handshake was the header of a load balancer.
-        let first = timeout_at(deadline, first_bytes(&stream))
+        // Keep the first bytes. If the handshake fails, they show whether the peer has sent the
+        // PROXY header of a load balancer instead.
+        let first_received = timeout_at(deadline, first_bytes(&stream))
             .await
             .ok()
             .flatten()
@@ -78,7 +79,7 @@ pub(super) async fn greet(
                 return HandshakeError::Gone;
             }
             metrics.failed_handshake(&spec.name, cause.label());
-            if proxy_header::begins(first) {
+            if proxy_header::begins(first_received) {
                 proxy::UNEXPECTED.to_owned().into()
             } else {
                 tls::explain(&error).into()
@@ -94,7 +95,10 @@ pub(super) async fn greet(
         return Ok((stream, Authentication::by_login(spec.security.clone())));
     }
 
-    let member = security.member(principal, false).await.map_err(|failure| failure.logged)?;
+    // Without SASL the principal is final. An LDAP directory may still add its groups, or refuse it.
+    let is_from_directory = false;
+    let member =
+        security.member(principal, is_from_directory).await.map_err(|failure| failure.logged)?;
     if security.tls.is_some() {
         metrics.succeeded(&spec.name);
     }

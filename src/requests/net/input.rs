@@ -120,6 +120,7 @@ impl Input {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         self.move_to_large(share);
+        // A large request is read into its own buffer, up to its end.
         if let Some(Large { buffer, filled, end }) = &mut self.large {
             let mut room = ReadBuf::new(&mut buffer[*filled..*end]);
             ready!(Pin::new(stream).poll_read(cx, &mut room))?;
@@ -128,6 +129,8 @@ impl Input {
             return Poll::Ready(Ok(read));
         }
 
+        // A first read goes through the thread's buffer: copying its few bytes costs less than
+        // allocating the room for each request.
         if self.small.is_empty() {
             return FIRST_READ.with_borrow_mut(|buffer| {
                 let mut room = ReadBuf::new(buffer);

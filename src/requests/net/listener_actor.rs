@@ -130,8 +130,10 @@ impl Handler<Stop> for ListenerActor {
     }
 }
 
-/// Accepts connections until the listener stops. The socket is opened, and then served, only when
-/// the node is ready for it.
+/// Accepts connections until the listener stops.
+///
+/// A starting node admits clients in two stages: first the socket is opened, and connections wait
+/// in its queue; then they are served.
 async fn accept(
     spec: ListenerSpec,
     shutdown: watch::Receiver<bool>,
@@ -163,7 +165,8 @@ async fn accept(
         let next = async {
             intake.until_room().await;
             let accepted = listener.accept().await;
-            // Meanwhile another listener may have taken the node's last place, or a limit may have changed.
+            // Meanwhile another listener may have taken the node's last free connection, or a limit
+            // may have changed.
             intake.until_room().await;
             accepted
         };
@@ -189,6 +192,9 @@ async fn accept(
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("accept", &spec.name);
+
+        // Count the connection. One from a load balancer begins with a PROXY header, which has the
+        // client's address and is read in a task of its own.
         let place = spec.limits.place(&spec.name);
         if spec.balancers.iter().any(|range| range.contains(peer.ip())) {
             task::spawn(intake.clone().admit_proxied(stream, peer, place));
@@ -287,6 +293,7 @@ impl ConnectionIntake {
 
         match client {
             Ok(Some(client)) => self.admit(stream, client, place),
+            // A health check of the load balancer, which must not use up the clients' connection rate.
             Ok(None) => place.refund(),
             Err(why) => {
                 tracing::info!(listener = %self.spec.name, %balancer, %why, "refused: a connection from proxy.protocol.addresses");
@@ -300,6 +307,7 @@ impl ConnectionIntake {
         let Some(counted) = place.admit(peer.ip()) else {
             return tracing::info!(listener = %spec.name, %peer, "refused: too many connections from this address");
         };
+        // An address that connects too often is held unread for a while, and then closed.
         if let Some(hold_ms) =
             spec.context.quotas.connect(peer.ip(), spec.context.clock.monotonic())
         {
@@ -308,6 +316,8 @@ impl ConnectionIntake {
 
         let Ok(stream) = prepare_socket(stream) else { return };
         let Some(alive) = self.alive.upgrade() else { return };
+
+        // The threads take turns. `_held` keeps the connection counted for as long as it is served.
         let thread = &spec.threads[self.next_thread.get()];
         self.next_thread.set((self.next_thread.get() + 1) % spec.threads.len());
         let spec = spec.clone();
@@ -330,6 +340,7 @@ async fn serve(
     peer: SocketAddr,
     mut shutdown: watch::Receiver<bool>,
 ) {
+    // With this, the faults of `vltava dev --test` can tell whether the peer is still connected.
     let watched = crate::api::injected::watch(&stream);
     let greeted = tokio::select! {
         biased;
@@ -366,6 +377,8 @@ async fn serve(
         }
         closed = connection.serve(shutdown) => log_close(&session, &closed),
     }
+
+    // The share sessions that this connection has started end with it.
     share_end::disconnected(&context, &session);
 }
 
@@ -412,6 +425,7 @@ pub async fn serve_opened(
         Connection::new(stream, spec.context.clone(), session.clone(), settings, &spec.limits);
     connection.only_user = Some(user.into());
 
+    // The sender is kept and never used, so the connection is never told to shut down.
     let (_running, shutdown) = watch::channel(false);
     let has_directory = spec.security.load().directory.is_some();
     tokio::select! {
@@ -422,6 +436,7 @@ pub async fn serve_opened(
 
     share_end::disconnected(&spec.context, &session);
     let principal = session.principal().as_str();
+    // The size of frames is limited only until the login is done.
     let is_logged_in = session.authentication.frame_bytes_max().is_none();
     if is_logged_in && principal != user {
         return Err(principal.to_owned());

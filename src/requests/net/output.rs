@@ -113,7 +113,7 @@ impl Output {
 
             // If a file comes first, or right after some bytes, read its next piece, so that these
             // bytes leave with it.
-            let file_index = usize::from(matches!(self.chunks[0], Chunk::Bytes(_)));
+            let file_index = if matches!(self.chunks[0], Chunk::Bytes(_)) { 1 } else { 0 };
             match self.poll_piece(file_index, stream, cx)? {
                 Poll::Pending if file_index == 0 => return Poll::Pending,
                 // The socket has taken bytes straight from the page cache.
@@ -132,6 +132,7 @@ impl Output {
             self.is_held_back = matches!(stream, Stream::Tls(_));
         }
 
+        // TLS may keep written bytes in its own buffer.
         if self.is_held_back {
             ready!(Pin::new(stream).poll_flush(cx))?;
             self.is_held_back = false;

@@ -38,11 +38,12 @@ impl Pieces {
         self.read >= self.slice.len
     }
 
-    /// Reads and checks the next whole batches. After an error the response cannot be completed.
+    /// Reads the next whole batches and checks them. Returns them, and the number of bytes that
+    /// were already sent. After an error the response cannot be completed.
     ///
-    /// If the batches are in the page cache, a plain `socket` is given `head` and their pages at
-    /// once. The returned number says how many of those bytes it has taken. Other batches are read
-    /// on the blocking pool.
+    /// If the batches are in the page cache and there is a `socket` without TLS, it is given `head`
+    /// and the batches' pages at once, and may take some of those bytes. Other batches are read on
+    /// the blocking pool, and nothing is sent.
     pub(super) fn poll_next(
         &mut self,
         socket: Option<BorrowedFd<'_>>,
@@ -53,6 +54,7 @@ impl Pieces {
         let from = self.read;
         let mut piece = Piece::spare();
 
+        // Try the page cache first, unless a read from the disk is already under way.
         let read_piece = || match socket {
             Some(_) => slice.lend_piece(from, PIECE_BYTES, &mut piece.buffer),
             None => Ok((slice.read_piece(from, PIECE_BYTES, &mut piece.buffer)?, None)),

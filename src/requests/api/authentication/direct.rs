@@ -113,13 +113,15 @@ impl Credentials {
             }
         };
 
-        // Only a new check shows that a password has changed in the directory.
+        // A password that has changed in the directory is noticed only at the next login, so the
+        // session must not outlast the directory's check. A limit of 0 means that there is none.
         let limits = directory_login_ms.into_iter().chain([logins.reauth_max_ms(mechanism)]);
         let reauth_max_ms = limits.filter(|ms| *ms > 0).min().unwrap_or(0);
         let (principal, session_ms) =
             principal_and_session_ms(&identity, reauth_max_ms, context.clock.now());
-        let Member { principal, lease } =
-            security.member(principal, directory_login_ms.is_some()).await?;
+        let is_from_directory = directory_login_ms.is_some();
+        let Member { principal, lease } = security.member(principal, is_from_directory).await?;
+
         Ok(Grant {
             lease,
             scram: users.scram(mechanism, principal.name()),
@@ -143,8 +145,11 @@ pub fn report_login(
 
 /// Checks a bearer token by an OAUTHBEARER exchange.
 async fn check_token(context: &Context, logins: &Logins, token: &str) -> Result<Identity, Failure> {
-    let exchange = logins.server.begin(Mechanism::OAuthBearer);
-    let mut exchange = exchange.ok_or_else(|| refusal("the listener does not accept tokens"))?;
+    let mut exchange = logins
+        .server
+        .begin(Mechanism::OAuthBearer)
+        .ok_or_else(|| refusal("the listener does not accept tokens"))?;
+    // The client's first message, in the format of RFC 7628.
     let mut message = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
     if let Some(wait) = exchange.key_wait(message.as_bytes()) {
         Box::pin(wait.finish()).await;

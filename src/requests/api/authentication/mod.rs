@@ -260,10 +260,10 @@ impl Authentication {
 
     /// The names of the enabled SASL mechanisms; empty on a listener without SASL.
     pub(super) fn mechanisms(&self) -> Vec<String> {
-        let names = |logins: &Logins| {
+        self.logins(|logins| {
             logins.server.mechanisms().iter().map(|mechanism| mechanism.name().to_owned()).collect()
-        };
-        self.logins(names).unwrap_or_default()
+        })
+        .unwrap_or_default()
     }
 
     /// Begins a SASL exchange with the mechanism `name`. `framed` tells whether its messages come
@@ -274,6 +274,9 @@ impl Authentication {
     pub(super) fn begin(&self, name: &str, framed: bool, now: Instant) -> Result<(), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
         let mut stage = login.stage.lock();
+
+        // `previous` is the mechanism of the first login, if this is a re-authentication.
+        // `again_at` is the earliest time for the login after this one.
         let (previous, again_at) = match *stage {
             Stage::Waiting => (None, now),
             // A session without an end needs no second login.
@@ -368,6 +371,7 @@ impl Authentication {
                 principal_and_session_ms(&identity, reauth_max_ms.unwrap_or(0), users.now_ms);
             let member = security.member(principal, is_from_directory).await?;
             self.admit(member.principal, session_ms, now)?;
+            // From here on, the connection ends when the directory's answer about the user expires.
             self.hold(member.lease);
             Ok::<_, Failure>(Progress::Done { message, session_ms })
         };
@@ -415,6 +419,7 @@ impl Authentication {
         }
 
         *self.current.lock() = Current { groups: principal.groups().clone(), ..Current::default() };
+        // `open_ms` counts from the opening of the connection, so the connection's age is added.
         let age = u64::try_from(now.saturating_duration_since(self.since).as_millis());
         let open_ms = match u64::try_from(session_ms) {
             Ok(0) | Err(_) => ENDLESS,

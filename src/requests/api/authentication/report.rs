@@ -41,9 +41,12 @@ impl Attempt<'_> {
 
         let is_allowed = outcome.is_ok();
         let Some(audit) = &context.audit else { return };
-        if !audit.wants(is_allowed, "") {
+        // A login is about no resource.
+        let resource_name = "";
+        if !audit.wants(is_allowed, resource_name) {
             return;
         }
+
         audit.record(Event {
             timestamp: context.clock.now(),
             node: context.node_id,

@@ -316,6 +316,7 @@ impl Shard {
         connection: &Arc<()>,
         now: Millis,
     ) -> Result<Plan, ErrorCode> {
+        // A full request ends the session that it names, and reads all of its partitions.
         if let Some(kind) = request.kind_of_full() {
             self.remove(request.id);
             return Ok(Plan::full(partitions, connection, kind));
@@ -323,8 +324,8 @@ impl Shard {
 
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        // A stream has moved the session's positions past records that this request's sender may
-        // lack.
+        // Streamed replication sends records ahead of the follower's confirmations. A request
+        // outside of the stream cannot use such a session: its sender may lack those records.
         if session.is_ahead && !request.is_ahead {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -342,6 +343,7 @@ impl Shard {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
 
+        // Apply the changes, and count the session's memory (`weight`) against the node's limit.
         let weight_before = session.weight;
         session.change(partitions.drain(..), forgotten);
         // The plan reuses this vector, and may wait for long, so it must not keep more memory than

@@ -151,7 +151,8 @@ impl Session {
         }
     }
 
-    /// Adds, changes and removes the partitions that a later request names.
+    /// Applies an incremental request: adds or updates `partitions`, which will then be read, and
+    /// removes the `forgotten` ones. A slot is a partition's index in `self.partitions`.
     pub(super) fn change(
         &mut self,
         partitions: impl Iterator<Item = Wanted>,
@@ -177,6 +178,7 @@ impl Session {
             self.due.retain(|slot| self.partitions[*slot as usize].is_some());
         }
 
+        // More than half of the slots are empty.
         if self.free.len() > self.len() {
             self.compact();
         }
@@ -269,11 +271,13 @@ impl Session {
             }
             partition.interest = interest;
 
+            // In a follower's stream, the next read goes on after the records that were just sent.
             if let Some(sent) = outcome.sent {
                 partition.wanted.fetch_offset = sent.end;
                 partition.wanted.last_fetched_epoch = sent.epoch;
                 self.is_ahead = true;
             }
+            // A partition with records goes to the end of the reading order, for fairness.
             if outcome.records_bytes > 0 {
                 self.next_turn += 1;
                 partition.turn = self.next_turn;

@@ -99,6 +99,8 @@ async fn add(
         })
         .await;
     }
+
+    // If any partition has an error, none is added.
     if codes.values().any(|code| *code != ErrorCode::None) {
         for code in codes.values_mut() {
             if *code == ErrorCode::None {
@@ -117,17 +119,20 @@ async fn add(
         producer_epoch: transaction.producer_epoch,
         partitions: partitions.clone(),
         verify_only: transaction.verify_only,
+        // The transaction version (KIP-890).
         client_version: if is_client { 0 } else { BROKER_ADDS },
     });
     let reply = if is_client { reply.await } else { with_time_limit(reply).await };
 
-    // A deletion between the check and the decision would have missed this transaction.
+    // If a topic was deleted between the check above and the coordinator's decision, the deletion
+    // has missed this transaction. So for a broker's request the topics are checked again.
     let topics_still_exist =
         is_client || topics.iter().all(|topic| is_same_topic(&call.context.image(), topic));
     let common_code = match reply {
         Ok(_) if !topics_still_exist => ErrorCode::UnknownTopicOrPartition,
         Ok(TransactionReply::AddPartitions(answers)) => {
             return results(answers.iter().map(|(partition, code)| {
+                // PRODUCER_FENCED exists from version 2 of this API on.
                 (name(partition), fenced_before(2, call.version, *code))
             }));
         }

@@ -50,7 +50,7 @@ async fn check_request(
             port: listener.port,
         })
         .collect();
-    let Some(default) =
+    let Some(controller_index) =
         endpoints.iter().position(|endpoint| endpoint.name.eq_ignore_ascii_case(&listener))
     else {
         return invalid(format!(
@@ -59,12 +59,13 @@ async fn check_request(
         ));
     };
     // Controllers connect to the first endpoint.
-    endpoints.swap(0, default);
+    endpoints.swap(0, controller_index);
 
     Ok(VoterChange::Add {
         voter: Voter {
             key: ReplicaKey::new(request.voter_id, request.voter_directory_id),
             endpoints,
+            // The leader asks the new voter for the versions that it supports.
             kraft_versions: (0, 0),
         },
         ack_when_committed: request.ack_when_committed,

@@ -32,16 +32,21 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
     let resources = &request.resources;
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
 
+    // Check the permissions and the values. This API cannot change log levels.
+    let logger_permission = None;
     let results = config_changes::validate_all(
         &call,
         &config,
         PERMISSIONS,
         resources,
         id,
-        None,
+        logger_permission,
         |resource| validate(&config, resource, validates_broker_settings),
     )
     .await;
+
+    // Check the operator's rules for topics, and that masks and the schema registry stay intact.
+    // `Ok(None)` marks a resource that has passed, and goes to the controller.
     let results =
         topic_rules::refuse_settings(&call.context, resources, results, check_replacement_rules)
             .await;
@@ -57,9 +62,13 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
 
     let ask_controller = async |resources: Vec<AlterConfigsResource>| {
         let changes = Vec::from_iter(resources.iter().map(guarded_change));
+        // The controller needs to know which masks of fields the caller may lift.
         let visible_tags = guards::visible_tags(&call, &changes).await;
         let forwarded = AlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask_for_settings(&call, forwarded, visible_tags, false).await?.responses)
+        let may_sync_mirror = false;
+        let response =
+            forward::ask_for_settings(&call, forwarded, visible_tags, may_sync_mirror).await?;
+        Ok(response.responses)
     };
     let responses =
         config_changes::forward_remaining(resources, results, ask_controller, refused).await;
@@ -97,6 +106,7 @@ fn validate(
     resource: &AlterConfigsResource,
     validates_broker_settings: bool,
 ) -> Result<Option<Config>, ApiError> {
+    // Each key may appear once, and needs a value.
     let changes: Vec<_> = resource
         .configs
         .iter()
@@ -109,7 +119,9 @@ fn validate(
     let sets_own_tls = config_changes::sets_own_tls(config, name, keys);
     match ResourceType(resource.resource_type) {
         ResourceType::BROKER if validates_broker_settings || sets_own_tls => {
-            if !name.is_empty() {
+            // An empty name stands for the defaults of all brokers.
+            let per_broker = !name.is_empty();
+            if per_broker {
                 config_changes::check_node(config, name)?;
             }
             let settings: Settings = resource
@@ -117,7 +129,7 @@ fn validate(
                 .iter()
                 .map(|change| (change.name.clone(), change.value.clone().unwrap_or_default()))
                 .collect_map();
-            config_changes::validate_dynamic_settings(config, &settings, !name.is_empty()).map(Some)
+            config_changes::validate_dynamic_settings(config, &settings, per_broker).map(Some)
         }
         other => config_changes::check_type(other).map(|()| None),
     }

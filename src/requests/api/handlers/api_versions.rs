@@ -41,6 +41,8 @@ const EXCHANGE_BYTES_MAX: usize = 4 << 20;
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let is_supported = ApiKey::ApiVersions.versions().contains(&call.version);
     let authentication = &call.session.authentication;
+
+    // In the middle of a login the request is refused, and the connection closed.
     if authentication.is_running() && !authentication.is_open(tokio::time::Instant::now()) {
         let error_code = ErrorCode::IllegalSaslState.code();
         let response = ApiVersionsResponse { error_code, ..Default::default() };
@@ -48,6 +50,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let answer = super::sasl::last(frame::<ApiVersionsRequest>(head, &response));
         return Ok(Box::pin(std::future::ready(answer)));
     }
+
+    // A client that is newer than this node is told in version 0 which versions it can use.
     if !is_supported {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
@@ -62,6 +66,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let response = ApiVersionsResponse { error_code: code.code(), ..Default::default() };
         return Ok(answer_at_once(call.head(), &response));
     }
+    // The connection is closed if this client should ask another broker.
     if let Some(end) = outdated::send_away(&call, Some(&request.client_software_name)) {
         return Ok(end);
     }
@@ -69,6 +74,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let mut response = response(&call);
     let has_store = call.context.partitions.diskless().is_some();
     identity::attach(&mut response.unknown_tags, &request.client_software_name, has_store);
+    // Other nodes compare their clocks and safety settings with this node's ("the survey").
     if request.unknown_tags.get(tag::SURVEY).is_some()
         && call.session.authentication.is_open(tokio::time::Instant::now())
     {
@@ -78,10 +84,12 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let name = request.client_software_name;
     let version = request.client_software_version;
     if name.len() + version.len() <= SOFTWARE_BYTES_MAX {
+        // The software of the client is remembered for the connection, unless its name is too long.
         note_software(&call, (name, version));
     }
 
     let tags = request.unknown_tags;
+    // Nodes also ask a controller about refused credentials, and for the cluster's history.
     let has_node_question = tags.get(tag::REFUSALS).is_some() || tags.get(tag::EVENTS).is_some();
     if has_node_question && call.session.is_on_controller_listener() {
         return Ok(Box::pin(answer_node(call, tags, response)));

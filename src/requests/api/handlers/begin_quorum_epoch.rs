@@ -35,6 +35,7 @@ async fn check_request(
 ) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::BEGIN_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
+    // Refuse a sender whose metadata log has another history than this node's.
     call.context.quorum.admit(&request.unknown_tags, None)?;
 
     let topics =

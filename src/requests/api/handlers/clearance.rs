@@ -113,6 +113,8 @@ impl<'a> ReaderMasks<'a> {
             return Ok(Cleared(&*read));
         }
         let context = &self.call.context;
+        // `masks` has the result of the permission checks for each topic: its mask, `None` if the
+        // reader may see all fields, or an error. After `WITHHELD`, clients retry.
         let mask = match self.masks.get(&id.topic_id) {
             Some(Ok(None)) => return Ok(Cleared(&*read)),
             Some(Ok(Some(mask))) => Ok(Arc::clone(mask)),

@@ -51,6 +51,7 @@ pub(crate) async fn handle(
         return Err(ErrorCode::UnknownServerError);
     };
 
+    // Some versions of librdkafka fail if these two responses come very fast.
     let is_leaving = member_epoch < 0;
     let is_reassigned = member_epoch > 0 && response.assignment.is_some();
     if is_leaving || is_reassigned {

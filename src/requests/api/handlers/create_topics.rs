@@ -27,10 +27,14 @@ const STRICT_SINCE: i16 = 6;
 /// controller.
 pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> CreateTopicsResponse {
     let denied = take_denied(&call, &mut request).await;
-    // Asked first: a check that gets no answer ends the request, which must not have created anything by then.
+
+    // With a policy server, ask now for the permission that is checked after the creation. A check
+    // that gets no answer ends the request, which must not have created anything by then.
     let names = request.topics.iter().map(|topic| (topic.name.as_str(), 1));
     call.prefetch_decisions(&permissions::CREATE_TOPICS_CONFIGS, names).await;
 
+    // Take out the topics that this node refuses: restores by `vltava undo` without the permission,
+    // diskless topics that some broker cannot serve, and topics that break the operator's rules.
     let refused_restores = undo::refuse_sources(&call, &mut request).await;
     let refused_diskless = refuse_diskless(&call, &mut request).await;
     let refused_by_rules = topic_rules::refuse_topics(&call.context, &mut request).await;
@@ -39,6 +43,8 @@ pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> Crea
     response.topics.extend(refused_by_rules);
     response.topics.extend(refused_diskless);
     response.topics.extend(refused_restores);
+
+    // The response shows a new topic's settings only to a caller who may describe them.
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
         if !call.may(&permissions::CREATE_TOPICS_CONFIGS, &topic.name).await {
             hide_configs(topic);

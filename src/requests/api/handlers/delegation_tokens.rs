@@ -94,6 +94,7 @@ pub(crate) async fn create(
         max_timestamp_ms: -1,
         ..Default::default()
     });
+    // Older versions have no fields for the requester.
     if call.version < 3 {
         response.token_requester_principal_type = String::new();
         response.token_requester_principal_name = String::new();
@@ -146,6 +147,7 @@ pub(crate) async fn describe(
         .delegation_token_secret_key()
         .map(str::to_owned)
         .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+    // Without a list of owners, the request asks for all tokens.
     let owners = request.owners.map(|owners| {
         let names =
             owners.iter().map(|owner| Principal::new(&owner.principal_type, &owner.principal_name));

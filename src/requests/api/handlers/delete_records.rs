@@ -36,7 +36,8 @@ pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteR
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
 
-    // Asked first: a check that gets no answer ends the request, which must not have deleted anything by then.
+    // All permissions are checked first. A check that gets no answer from a policy server ends the
+    // request, which must not have deleted anything by then.
     let mut granted = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         granted.push(may_delete(&call, topic).await);
@@ -107,6 +108,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let replica = call.context.replica(&id)?;
     replica.check_leader(NONE)?;
     let config = &replica.settings().config;
+    // A mirrored topic is a read-only copy of a topic in another cluster.
     if (config.compact && !config.delete) || replica.settings().is_mirrored {
         return Err(ErrorCode::PolicyViolation);
     }
@@ -114,6 +116,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let view = replica.view().await?;
     let start = view.log_start_offset();
     let high_watermark = view.high_watermark();
+    // An offset of -1 means all committed records.
     let offset = if offset == -1 { high_watermark } else { offset };
     if offset < 0 || offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
@@ -125,10 +128,12 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let now = call.context.partitions.deletions().stamp(&call.context.clock);
     let delete = move |log: &mut Log| {
         let deleted = log.delete_records_for(&who, offset, now);
+        // The next checkpoint must have the new start offset.
         logs.note(same_replica.log_dir(), &same_replica.name, || log.offsets());
         deleted
     };
-    // With undo, the deletion writes a note to the disk, and must not block the partition's thread.
+    // If `vltava undo` can restore the records, the deletion writes a note about them to the disk,
+    // which must not block the partition's thread.
     let may_block = replica.settings().log.undo.is_some();
     let deleted = if may_block {
         replica.with_log_blocking(delete).await?

@@ -38,6 +38,8 @@ pub(crate) async fn handle(
         return Err(ErrorCode::InvalidGroupId.into());
     }
 
+    // The group coordinator checks the group, and returns the request for the share coordinators,
+    // which store the offsets. Their results go to the front of the response.
     let group_id = request.group_id.clone();
     let reply = ask(&call.context, &group_id, ShareRequest::DeleteOffsets(request)).await?;
     let ShareReply::DeleteOffsets { mut response, delete } = reply else {

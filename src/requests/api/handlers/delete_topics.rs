@@ -64,6 +64,8 @@ fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<Dele
 /// and are refused later.
 async fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableTopicResult> {
     let image = call.context.image();
+
+    // An entry that is repeated, or has both a name and an id, is invalid, and is not checked here.
     let mut occurrences: BTreeMap<(Option<String>, Uuid), usize> = BTreeMap::new();
     let by_name = request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
     let by_either = request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));

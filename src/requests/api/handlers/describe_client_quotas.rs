@@ -24,7 +24,7 @@ const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
 /// The filter per entity type: `None` matches any name or the default, `Some(None)` only the default, else this name.
-type Wanted<'a> = BTreeMap<&'a str, Option<Option<&'a str>>>;
+type Filter<'a> = BTreeMap<&'a str, Option<Option<&'a str>>>;
 
 pub(crate) async fn handle(
     call: Call,
@@ -33,12 +33,12 @@ pub(crate) async fn handle(
     if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUOTAS).await {
         return refused(&ApiError::new(code, code.message()));
     }
-    match wanted(&request.components) {
-        Ok(wanted) => {
+    match parse_filter(&request.components) {
+        Ok(filter) => {
             let image = call.context.image();
             DescribeClientQuotasResponse {
                 error_message: None,
-                entries: Some(matching(&image.client_quotas, &wanted, request.strict)),
+                entries: Some(matching(&image.client_quotas, &filter, request.strict)),
                 ..Default::default()
             }
         }
@@ -55,16 +55,17 @@ fn refused(error: &ApiError) -> DescribeClientQuotasResponse {
     }
 }
 
-/// Parses the filter of a request. The errors are Kafka's, in Kafka's order.
-fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
+/// Parses the filter of a request into the name that it requires for each entity type. The errors
+/// are Kafka's, in Kafka's order.
+fn parse_filter(components: &[ComponentData]) -> Result<Filter<'_>, ApiError> {
     let invalid = |why: String| ApiError::new(ErrorCode::InvalidRequest, why);
-    let mut wanted = Wanted::new();
+    let mut filter = Filter::new();
     for component in components {
         let kind = component.entity_type.as_str();
         if kind.is_empty() {
             return Err(invalid("Invalid empty entity type.".to_owned()));
         }
-        if wanted.contains_key(kind) {
+        if filter.contains_key(kind) {
             return Err(invalid(format!("The filter has the entity type {kind} twice.")));
         }
         if ![keys::USER, keys::CLIENT_ID, keys::IP].contains(&kind) {
@@ -73,6 +74,7 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
         }
 
         let name = component.r#match.as_deref();
+        // `None` accepts any name, and `Some(None)` only the default entity.
         let required_name = match (component.match_type, name) {
             (EXACT, Some(name)) => Some(Some(name)),
             (EXACT, None) => {
@@ -90,33 +92,33 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
             }
             (other, _) => return Err(invalid(format!("Unknown match type {other}"))),
         };
-        wanted.insert(kind, required_name);
+        filter.insert(kind, required_name);
     }
 
-    if wanted.contains_key(keys::IP) && wanted.len() > 1 {
+    if filter.contains_key(keys::IP) && filter.len() > 1 {
         return Err(invalid(
             "Invalid entity filter component combination: ask for addresses, or for users and clients."
                 .to_owned(),
         ));
     }
-    Ok(wanted)
+    Ok(filter)
 }
 
 /// The entities that match the filter, with their quotas. With `strict`, an entity may have no
 /// further types.
-fn matching(quotas: &ClientQuotasImage, wanted: &Wanted<'_>, strict: bool) -> Vec<EntryData> {
+fn matching(quotas: &ClientQuotasImage, filter: &Filter<'_>, strict: bool) -> Vec<EntryData> {
     quotas
         .iter()
         .filter(|(entity, _)| {
-            (!strict || entity.len() == wanted.len()) && has_all_parts(entity, wanted)
+            (!strict || entity.len() == filter.len()) && has_all_parts(entity, filter)
         })
         .map(|(entity, map)| describe_entity(entity, map))
         .collect()
 }
 
 /// Whether `entity` has each type of the filter, with the name that the filter requires.
-fn has_all_parts(entity: &QuotaEntity, wanted: &Wanted<'_>) -> bool {
-    wanted.iter().all(|(kind, required_name)| {
+fn has_all_parts(entity: &QuotaEntity, filter: &Filter<'_>) -> bool {
+    filter.iter().all(|(kind, required_name)| {
         entity
             .get(*kind)
             .is_some_and(|name| required_name.is_none_or(|required| required == name.as_deref()))
@@ -180,7 +182,7 @@ mod tests {
             quotas.set(&entity, "producer_byte_rate", Some(1.0));
         }
         let count = |components: &[ComponentData], strict| {
-            matching(&quotas, &wanted(components).expect("a filter"), strict).len()
+            matching(&quotas, &parse_filter(components).expect("a filter"), strict).len()
         };
         assert_eq!(count(&[], false), 4);
         assert_eq!(count(&[], true), 0);
@@ -194,7 +196,7 @@ mod tests {
     #[test]
     fn invalid_filters_are_refused_as_in_kafka() {
         let says = |components: &[ComponentData]| {
-            wanted(components).expect_err("it makes no sense").text().to_owned()
+            parse_filter(components).expect_err("it makes no sense").text().to_owned()
         };
         assert_eq!(says(&[component("", 0, None)]), "Invalid empty entity type.");
         assert_eq!(says(&[component("x", 0, None)]), "Unsupported entity type x");

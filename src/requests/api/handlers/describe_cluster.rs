@@ -42,6 +42,8 @@ pub(crate) async fn handle(
     }
 
     let image = call.context.image();
+    // Under an old metadata version controllers do not register, so the list would be empty.
+    // Vltava's own nodes and tools can do without it.
     if served == CONTROLLERS && lacks_controllers(&image) && !is_from_vltava(&call, &request) {
         let why =
             "bootstrap.controllers needs metadata.version 3.7-IV0 or later. Ask a broker instead.";
@@ -58,13 +60,14 @@ pub(crate) async fn handle(
             call.context.quorum.leader_and_epoch().leader_id,
         ),
     };
-    // The endpoints of a new leader may not be known yet.
+    // Name the controller only if it is in the list: a new leader's endpoints may not be known yet.
     let controller_id =
         controller_id.filter(|id| brokers.iter().any(|broker| broker.broker_id == *id));
 
     let operations = if request.include_cluster_authorized_operations {
         call.cluster_operations(&permissions::DESCRIBE_CLUSTER).await
     } else {
+        // The protocol's value for "not requested".
         i32::MIN
     };
     let mut response = DescribeClusterResponse {
@@ -75,6 +78,8 @@ pub(crate) async fn handle(
         cluster_authorized_operations: operations,
         ..Default::default()
     };
+
+    // Other nodes ask in this way about this node's cluster, for example before they join it.
     if request.unknown_tags.get(tag::MEMBERSHIP).is_some() {
         membership(&call).attach(&mut response.unknown_tags);
     }
@@ -128,6 +133,8 @@ fn membership(call: &Call) -> Report {
         }
     }
 
+    // The cluster is disputed if it has no topics, while a node with other metadata takes this one
+    // for its controller.
     Report {
         stage: call.context.stage.lock().clone(),
         has_leader: quorum.hears_leader(),

@@ -79,6 +79,7 @@ async fn take_denied(
     call: &Call,
     request: &mut DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResult> {
+    // A request with an unknown type of resource is refused as a whole later.
     if !call.has_authorizer() || has_unknown_type(request) {
         return Vec::new();
     }
@@ -117,6 +118,7 @@ struct View<'a> {
 
 /// Describes each resource of `request`. The permissions have been checked.
 fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+    // One resource of an unknown type fails all resources.
     let is_invalid = has_unknown_type(request);
     // Most topics have no settings of their own, and share one description.
     let default_topic = LazyCell::new(|| describe::describe_topic(view.config, &Settings::new()));
@@ -126,8 +128,12 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
     for resource in &request.resources {
         let kind = ResourceType(resource.resource_type);
         let name = resource.resource_name.as_str();
+        // Any name is valid for a group or a subscription, and each description takes kilobytes.
+        // So the number of those without settings is limited.
         let is_unset = view.is_unset(kind, name);
-        unset_count += usize::from(is_unset);
+        if is_unset {
+            unset_count += 1;
+        }
 
         let entries = if is_invalid {
             Err(ApiError::new(ErrorCode::InvalidRequest, ErrorCode::InvalidRequest.message()))
@@ -196,8 +202,8 @@ impl View<'_> {
 
     /// Lists all settings of a resource, after checking that this node can describe it.
     fn entries(&self, kind: ResourceType, name: &str) -> Result<Vec<Entry>, ApiError> {
-        let none = Settings::new();
-        let settings = self.image.configs.get(kind, name).map_or(&none, |settings| settings);
+        let no_settings = Settings::new();
+        let settings = self.image.configs.get(kind, name).map_or(&no_settings, |settings| settings);
         let require_name = |what: &str| {
             if name.is_empty() {
                 Err(invalid_request(format!("{what} must not be empty")))
@@ -212,10 +218,12 @@ impl View<'_> {
                 self.image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 Ok(describe::describe_topic(self.config, settings))
             }
+            // An empty name stands for the defaults of all brokers.
             ResourceType::BROKER if name.is_empty() => {
                 Ok(describe::describe_broker_default(self.config))
             }
             ResourceType::BROKER => {
+                // The text becomes part of the error for a wrong id.
                 self.check_node(name, " or empty string,")?;
                 Ok(describe::describe_broker(self.config))
             }

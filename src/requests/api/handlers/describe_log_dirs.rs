@@ -41,7 +41,8 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    // Without an error, a later release would take this broker for one of Kafka.
+    // Questions for the comparison of replicas. One that this release does not know gets an error,
+    // or a later release would take this broker for one of Kafka.
     let question = Question::of(&request).map_err(|_| ErrorCode::InvalidRequest)?;
     if let Some(question) = question
         && let Some(comparer) = &call.context.comparer
@@ -54,6 +55,7 @@ pub(crate) async fn handle(
         call.check_cluster(permission).await?;
         return Ok(comparer.answer(question).await.response());
     }
+    // A group's coordinator asks what is unread after the group's offsets.
     if let Some(json) = request.unknown_tags.get(tag::UNREAD) {
         return answer_unread(&call, json).await;
     }
@@ -71,6 +73,7 @@ pub(crate) async fn handle(
         return Ok(response);
     }
 
+    // The questions of `vltava clients` and `vltava tables` need the API's usual permission.
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     if let Some(json) = request.unknown_tags.get(tag::CLIENTS) {
         let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
@@ -112,6 +115,7 @@ async fn describe_directories(
             .filter(|replica| replica.log_dir() == index && is_wanted(replica))
             .cloned()
             .collect();
+        // The replicas that are being moved here from another directory of this broker.
         let mut arriving = call.context.partitions.moves();
         arriving.retain(|moving| moving.to == index && is_wanted(&moving.replica));
         let mut result = describe(logs, dir, present, &arriving).await;
@@ -122,6 +126,7 @@ async fn describe_directories(
     // The node's problems go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
         if request.unknown_tags.get(tag::LOG_ENDS).is_some() {
+            // The caller asks where the logs of partitions without a leader end.
             let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
             let mut leaderless = surveyor.leaderless();
             leaderless.retain(|replica| is_wanted(replica));
@@ -134,6 +139,7 @@ async fn describe_directories(
             attach(&request.unknown_tags, &mut response.unknown_tags, &node_problems);
         }
         attach_services(&mut response.unknown_tags);
+        // `vltava undo` may ask for the deleted data that this node can still restore.
         undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
     }
     Ok(response)
@@ -193,6 +199,7 @@ async fn describe(
     }
     for moving in arriving {
         let replica = &moving.replica;
+        // The lag needs the current replica's log. If its disk fails or hangs, the move is left out.
         let Ok(Ok(view)) = replica.device().unless_stuck(replica.view()).await else { continue };
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: replica.name.partition,
@@ -210,6 +217,8 @@ async fn describe(
         })
         .collect();
 
+    // The protocol has -1 for unknown sizes. A full directory has no usable bytes, even if some of
+    // its reserve is left.
     let path = dir.path().to_owned();
     let (total_bytes, free_bytes) =
         dir.device().run(move || volume(&path)).await.unwrap_or((-1, -1));
@@ -225,18 +234,18 @@ async fn sizes(
     replicas: Vec<Arc<Replica>>,
 ) -> Vec<(Arc<Replica>, u64)> {
     let mut sized = Vec::new();
-    let mut resting = Vec::new();
+    let mut closed = Vec::new();
     for replica in replicas {
         match replica.open_view() {
             Some(view) => sized.push((replica, view.size())),
             None if replica.is_offline() => {}
-            None => resting.push(replica),
+            None => closed.push(replica),
         }
     }
 
     let logs = logs.clone();
     let sized_at_rest = dir.device().run(move || {
-        resting
+        closed
             .into_iter()
             .filter_map(|replica| {
                 let size = logs.size_at_rest(replica.log_dir(), &replica.name).ok()?;

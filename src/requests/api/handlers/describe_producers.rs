@@ -32,31 +32,35 @@ pub(crate) async fn handle(
         let granted = call.check(&permissions::DESCRIBE_PRODUCERS, &topic.name).await;
         let topic_id_or_error =
             granted.map_err(ApiError::from).and_then(|()| topic_id(&call, &topic.name));
+
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition in topic.partition_indexes {
-            let mut result = PartitionResponse {
-                partition_index: partition,
-                error_message: None,
-                ..Default::default()
-            };
-            match &topic_id_or_error {
-                Ok(topic_id) => {
-                    match describe(&call, TopicIdPartition { topic_id: *topic_id, partition }).await
-                    {
-                        Ok(producers) => result.active_producers = producers,
-                        Err(code) => result.error_code = code.code(),
-                    }
-                }
-                Err(error) => {
-                    result.error_code = error.code.code();
-                    result.error_message = Some(error.text().to_owned());
-                }
-            }
-            partitions.push(result);
+            partitions.push(partition_response(&call, &topic_id_or_error, partition).await);
         }
         response.topics.push(TopicResponse { name: topic.name, partitions, ..Default::default() });
     }
     response
+}
+
+/// Lists the producers of one partition, or repeats the error of its topic.
+async fn partition_response(
+    call: &Call,
+    topic_id_or_error: &Result<Uuid, ApiError>,
+    partition: i32,
+) -> PartitionResponse {
+    let mut result =
+        PartitionResponse { partition_index: partition, error_message: None, ..Default::default() };
+    match topic_id_or_error {
+        &Ok(topic_id) => match describe(call, TopicIdPartition { topic_id, partition }).await {
+            Ok(producers) => result.active_producers = producers,
+            Err(code) => result.error_code = code.code(),
+        },
+        Err(error) => {
+            result.error_code = error.code.code();
+            result.error_message = Some(error.text().to_owned());
+        }
+    }
+    result
 }
 
 fn topic_id(call: &Call, name: &str) -> Result<Uuid, ApiError> {

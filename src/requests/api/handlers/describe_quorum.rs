@@ -55,6 +55,7 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
 
+    // `local` runs if the active controller is on this node. Otherwise the request is forwarded.
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
         Ok(description) => {
             Ok(with_healer(describe(&description, &request, &call).await, &request, &call))
@@ -183,8 +184,8 @@ async fn ask_for_report(call: &Call, description: &Description, id: NodeId) -> O
     Some(tags)
 }
 
-/// Builds the leader's response, with its own problems, and on request those of the other dedicated
-/// controllers.
+/// Builds the leader's description of the quorum. Tagged fields carry the leader's problems for
+/// `vltava` tools, and on request those of the other dedicated controllers.
 async fn describe(
     description: &Description,
     request: &DescribeQuorumRequest,
@@ -203,6 +204,8 @@ async fn describe(
         ..Default::default()
     };
 
+    // Tools often cannot reach controllers, so the leader asks them on the tool's behalf. It asks
+    // the other voters that are not brokers too, and that have fetched recently.
     let standbys = partition.current_voters.iter_mut().filter(|voter| {
         request.unknown_tags.get(tag::STANDBYS).is_some()
             && voter.replica_id != call.context.node_id

@@ -45,8 +45,8 @@ pub(crate) async fn handle(
     response
 }
 
-/// Describes the offsets of one group. If the request names no topics, those that the caller may
-/// not see are left out. If it names them, they get an error.
+/// Describes the offsets of one share group. If the request names no topics, the topics that the
+/// caller may not see are left out. If it names such a topic, that topic gets an error.
 async fn describe(
     call: &Call,
     group: DescribeShareGroupOffsetsRequestGroup,
@@ -56,8 +56,9 @@ async fn describe(
     }
     call.check(&permissions::DESCRIBE_SHARE_OFFSETS, &group.group_id).await?;
 
+    // Sort the topics into those whose state must be read, and those that are answered at once.
     let image = call.context.image();
-    let mut wanted: BTreeMap<TopicId, Vec<PartitionId>> = BTreeMap::new();
+    let mut to_read: BTreeMap<TopicId, Vec<PartitionId>> = BTreeMap::new();
     let mut stateless = Vec::new();
     if let Some(topics) = &group.topics {
         for topic in topics {
@@ -65,12 +66,14 @@ async fn describe(
             if let Err(code) = call.check(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name).await {
                 stateless.push(without_state(topic, code));
             } else if let Some(id) = image.topics.id(name) {
-                wanted.entry(id).or_default().extend(&topic.partitions);
+                to_read.entry(id).or_default().extend(&topic.partitions);
             } else {
+                // An unknown topic is no error: it only has no offsets.
                 stateless.push(without_state(topic, ErrorCode::None));
             }
         }
     } else {
+        // The group coordinator knows all partitions that the group has begun to read.
         let request = ShareRequest::Partitions { group_id: group.group_id.clone() };
         let ShareReply::Partitions(topics) = ask(&call.context, &group.group_id, request).await?
         else {
@@ -80,16 +83,18 @@ async fn describe(
             if let Some(name) = image.topics.name(topic)
                 && call.may(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name).await
             {
-                wanted.insert(topic, partitions.into_iter().collect());
+                to_read.insert(topic, partitions.into_iter().collect());
             }
         }
     }
 
-    if wanted.is_empty() {
+    if to_read.is_empty() {
         return Ok(stateless);
     }
+
+    // The offsets themselves are stored by the share coordinators.
     let summary =
-        call.context.share_persister.summary(summary_request(&group.group_id, wanted)).await;
+        call.context.share_persister.summary(summary_request(&group.group_id, to_read)).await;
     let mut topics = answer(call, summary).await;
     topics.extend(stateless);
     Ok(topics)
@@ -169,6 +174,7 @@ fn described(
         partition_index: partition.partition,
         ..DescribeShareGroupOffsetsResponsePartition::default()
     };
+    // A state that could not be read is reported as no state, without an error.
     let is_read = partition.error_code == 0;
     let (start_offset, leader_epoch) =
         if is_read { (partition.start_offset, partition.leader_epoch) } else { (NONE, 0) };

@@ -31,6 +31,8 @@ pub(crate) async fn handle(
         Some(cursor) => (cursor.topic_name.clone(), cursor.partition_index),
         None => (String::new(), 0),
     };
+
+    // A cursor must point at a partition of a requested topic.
     let lists_all = request.topics.is_empty();
     let is_asked = |name: &str| lists_all || request.topics.iter().any(|topic| topic.name == name);
     if let Some(cursor) = &request.cursor
@@ -45,17 +47,18 @@ pub(crate) async fn handle(
     }
 
     let mut visible = Vec::new();
-    let mut hidden = Vec::new();
+    let mut denied = Vec::new();
     for name in list_names(&image, request.topics, &first_topic) {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
         if call.may(&permissions::DESCRIBE_TOPICS, &name).await {
             visible.push(name);
         } else {
-            hidden.push(name);
+            denied.push(name);
         }
     }
 
+    // Fill the page up to the lower of the node's and the client's limit of partitions.
     let limit = call
         .context
         .config
@@ -75,12 +78,12 @@ pub(crate) async fn handle(
             response.topics.push(ResponseTopic { topic_authorized_operations, ..unknown(name) });
             continue;
         };
-        let (mut described, next) =
+        let (mut described, next_partition) =
             describe(&image, topic, &call.session.listener, start, partitions_left);
         described.topic_authorized_operations = call.operations(ResourceType::Topic, &name).await;
         partitions_left -= described.partitions.len();
         response.topics.push(described);
-        if let Some(partition_index) = next {
+        if let Some(partition_index) = next_partition {
             response.next_cursor =
                 Some(Cursor { topic_name: name, partition_index, ..Default::default() });
             break;
@@ -89,7 +92,7 @@ pub(crate) async fn handle(
 
     if !lists_all {
         response.topics.extend(
-            hidden.into_iter().map(|name| failed(name, permissions::DESCRIBE_TOPICS.error)),
+            denied.into_iter().map(|name| failed(name, permissions::DESCRIBE_TOPICS.error)),
         );
     }
     response

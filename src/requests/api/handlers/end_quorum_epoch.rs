@@ -33,12 +33,14 @@ async fn check_request(
 ) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::END_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
+    // Refuse a sender whose metadata log has another history than this node's.
     call.context.quorum.admit(&request.unknown_tags, None)?;
 
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
     let partition: &PartitionData =
         metadata_partition(topics, |partition| partition.partition_index)?;
+    // Version 0 names the successors without their directories.
     let successors = if call.version == 0 {
         partition.preferred_successors.iter().map(|id| ReplicaKey::new(*id, Uuid::ZERO)).collect()
     } else {

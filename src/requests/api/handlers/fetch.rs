@@ -59,8 +59,8 @@ const REVIEW_MS: Millis = 5_000;
 /// much as a record.
 const ROUTINE_MS: Millis = 100;
 
-/// Starts a Fetch: copies what it needs out of the request, and returns the future that does the
-/// steps above.
+/// Starts a Fetch: copies what it needs out of the request, and returns the future that finds the
+/// fetch session, reads the partitions and builds the response.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
     if let Err(code) = isolation::is_read_committed(request.isolation_level) {
@@ -84,6 +84,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     drop(request);
 
     Ok(Box::pin(async move {
+        // A follower's stream, in which several fetches are under way, ends at its first error.
         if limits.streams() && !call.session.stream.is_intact() {
             return refuse(&call, fetch_stream::ENDED);
         }
@@ -122,6 +123,7 @@ async fn serve(
     }
 
     let reads = fetch_rounds::gather(call, plan, limits).await;
+    // Mask the fields that this reader may not see.
     let mut reads = clearance::clear_all(call, limits, &plan.wanted, reads).await;
     if explains_gaps {
         reads.explain_gaps(&plan.wanted);
@@ -138,6 +140,8 @@ async fn serve(
     for read in reads.iter() {
         read.count(replication_metrics);
     }
+
+    // The fetch session chooses the partitions that the response includes.
     // The block frees `outcomes` before the next `await`, so that they do not enlarge the future.
     let (session_id, included) = {
         let outcomes: SmallVec<[_; 8]> = reads.iter().map(Read::outcome).collect();
@@ -148,8 +152,8 @@ async fn serve(
     };
 
     let answer = fetch_answer::build(call, session_id, &plan.wanted, reads, &included).await;
-    // A plan without a session still has its subscriptions. End them one by one, because there may
-    // be many.
+    // A plan without a session still has its subscriptions to partitions (`interests`). There may
+    // be many, so they are dropped one by one, and other tasks get their turn in between.
     while plan.interests.pop().is_some() {
         pause_among(plan.wanted.len()).await;
     }
@@ -306,6 +310,7 @@ fn fetch_limits(call: &Call, request: &FetchRequest) -> Limits {
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
         max_wait: max_wait(request.max_wait_ms, &config),
         read_committed: request.isolation_level == 1,
+        // From version 11 on, consumers may read from followers (KIP-392).
         from_any_replica: follower.is_none() && call.version >= 11,
         rack: if follower.is_none() { fetch_nearby::rack(call, request) } else { None },
         follower,

@@ -40,6 +40,7 @@ pub(super) async fn check_permissions(
         *counts.entry(name).or_default() += 1;
     }
 
+    // With a policy server, all questions are sent at once, before the checks wait for them.
     call.prefetch_decisions(
         &permissions::FETCH,
         counts.iter().map(|(name, count)| (*name, *count)),

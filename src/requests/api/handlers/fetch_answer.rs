@@ -49,6 +49,7 @@ pub(in crate::api) async fn build(
         .map(|(partition, _)| partition)
         .collect();
 
+    // From version 16 on, the response has the endpoints of the leaders to which errors refer.
     let nodes =
         if call.version >= 16 { fill_in_leaders(call, &mut partitions) } else { Vec::new() };
     match encode(call.head(), session_id, &mut partitions, nodes).await {
@@ -88,7 +89,9 @@ fn fill_in_leaders(call: &Call, partitions: &mut [(&Wanted, &mut Read)]) -> Vec<
         .collect()
 }
 
-/// Writes the frame. `nodes` are the endpoints of the leaders that the response refers to.
+/// Writes the response field by field, in the order of its schema. The [`Rope`] refers to records
+/// in their files instead of copying them. `nodes` are the endpoints of the leaders that the
+/// response names.
 async fn encode(
     head: Head,
     session_id: i32,
@@ -107,11 +110,13 @@ async fn encode(
     // Partitions of the same topic in a row share its header.
     rope.count(partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic).count());
     let count = partitions.len();
-    for group in partitions.chunk_by_mut(|(left, _), (right, _)| left.topic == right.topic) {
-        let (first, _) = &group[0];
+    for topic_partitions in
+        partitions.chunk_by_mut(|(left, _), (right, _)| left.topic == right.topic)
+    {
+        let (first, _) = &topic_partitions[0];
         write_topic(&mut rope, &first.topic)?;
-        rope.count(group.len());
-        for (_, read) in group {
+        rope.count(topic_partitions.len());
+        for (_, read) in topic_partitions {
             pause_among(count).await;
             write_partition(&mut rope, read)?;
         }
@@ -166,7 +171,8 @@ fn write_partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> 
     if rope.version < 12 {
         data.current_leader = LeaderIdAndEpoch::default();
     }
-    // Without records, only the removals are sent, and the codec can write them.
+    // Without records, only the last of `tags` is sent: what was removed from the leader's log.
+    // The codec can write that one.
     if let [.., Some((tag, removals))] = &tags
         && slices.is_empty()
         && rope.flexible

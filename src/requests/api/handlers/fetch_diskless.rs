@@ -1,5 +1,6 @@
-//! Serves fetches of diskless partitions, whose logs hold references to shared objects. Consumers get the real batches;
-//! followers replicate the references, and do not use this module.
+//! Serves fetches of diskless partitions. Their records are in an object store, in objects that
+//! several partitions share, and their logs hold only references to them. Consumers get the real
+//! batches; followers replicate the references, and do not use this module.
 //!
 //! Reading a fetch's partitions never waits for the object store: it takes the batches whose objects are cached. A
 //! partition whose first object is still being downloaded waits like one in remote storage. All limits apply to the
@@ -56,7 +57,8 @@ pub(super) fn resolve(
     let downloads = diskless.downloads();
     match diskless.resolve_cached(&references, (limit.min(room.left), room.min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
-            // New records in this partition must not wake the waiting fetch.
+            // Either the first object is still loading, or the response has no room, and then the
+            // partition counts as full. New records in it must not wake the waiting fetch.
             read.end = None;
             read.is_behind = false;
             read.counted_bytes = if is_loading { 0 } else { limit };

@@ -32,6 +32,7 @@ const BYTES_MAX: usize = 8 << 20;
 /// the response.
 pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
     if let Err(code) = check_sender(&call, &permissions::FETCH_METADATA).await {
+        // Before version 13 the error is repeated for each partition.
         let responses =
             if call.version < 13 { refuse_each_partition(&request, code) } else { Vec::new() };
         return FetchResponse { responses, ..refused(code) };
@@ -39,15 +40,21 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
 
     let quorum = &call.context.quorum;
     let tags = &request.unknown_tags;
+    // Version 15 has moved the fetcher's id into `replica_state`. The unused field is -1.
     let fetcher = request.replica_state.replica_id.max(request.replica_id);
     if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
         quorum.note_other_cluster(tags, fetcher);
         return refused(code);
     }
+
+    // The tagged fields carry the fetcher's lineage: which leader wrote which offsets of its log.
+    // If that contradicts this node's history, the fetcher is refused, and gets the whole lineage.
     if let Err(code) = quorum.admit(tags, Some(fetcher)) {
-        return FetchResponse { unknown_tags: quorum.lineage_for(tags, true), ..refused(code) };
+        let is_whole = true;
+        return FetchResponse { unknown_tags: quorum.lineage_for(tags, is_whole), ..refused(code) };
     }
 
+    // The request must name exactly one partition: that of the metadata log.
     let [topic] = &request.topics[..] else { return refused(ErrorCode::InvalidRequest) };
     let [partition] = &topic.partitions[..] else { return refused(ErrorCode::InvalidRequest) };
     let names_metadata_log = if call.version >= 13 {
@@ -77,6 +84,7 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
         }
     } else {
         let query = log_query(&call, &request, partition);
+        // Remember the fetcher's connection, so that its closing can be noticed.
         if let Some(replica) = query.replica {
             call.context.quorum.presence().heard(replica.id, &call.session.alive);
         }
@@ -84,7 +92,8 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
     };
 
     // A fetcher that must load a snapshot needs the whole lineage of the log.
-    let unknown_tags = quorum.lineage_for(tags, data.snapshot_id.end_offset >= 0);
+    let needs_snapshot = data.snapshot_id.end_offset >= 0;
+    let unknown_tags = quorum.lineage_for(tags, needs_snapshot);
     FetchResponse { unknown_tags, ..answer(&call, topic, data) }
 }
 

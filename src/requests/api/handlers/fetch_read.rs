@@ -337,6 +337,7 @@ pub(in crate::api) async fn decrypt_all(mut reads: Vec<Read>) -> Vec<Read> {
         }
         let bytes = read.bytes();
         let slices = std::mem::take(&mut read.slices);
+        // The records have been taken out, so beyond the limit the partition is sent without any.
         if room == 0 {
             continue;
         }
@@ -407,7 +408,8 @@ pub(in crate::api) async fn read(
     read
 }
 
-/// Reads one partition into `read`, which must be blank.
+/// Reads one partition into `read`, which must be blank. `wanted` is the request's entry for the
+/// partition, and `room` is what is left of the response's size limit.
 ///
 /// Like Kafka's `readRecords`, it checks the leader first, then whether the reader's log has
 /// diverged, then the offset. With a `loader`, it does not wait for the disk, and `read.remainder`
@@ -458,6 +460,7 @@ async fn try_read(
     // Small slices are copied, but only at the start of a response, which bounds its memory.
     let response_bytes = limits.max_bytes - room.left;
     let copy_max = if response_bytes < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
+    // Try the latest batches that the log has in memory, and then the segment files.
     let recent = if room.from_memory && copy_max > 0 { view.read_recent(range) } else { None };
     let found = match recent {
         None => fetch_cold::read(replica, &view, range, copy_max, loader).await,
@@ -483,6 +486,8 @@ async fn try_read(
     } else {
         found.len()
     };
+
+    // Note what a later round of this fetch, or the next fetch, can expect to find.
     read.is_behind = is_cut
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
@@ -492,6 +497,7 @@ async fn try_read(
     read.sent = limits.streams().then(|| stream_position(&view, found.next_offset));
     read.next_offset = found.next_offset;
 
+    // Compaction leaves gaps in the offsets. A follower is told how far the log is compacted.
     if let Some(follower) = limits.follower
         && !found.is_empty()
     {

@@ -210,9 +210,11 @@ impl RemoteReads {
         let is_awaiting = waiting.awaited().next().is_some() || waiting.download.is_some();
         let is_enough = counted_bytes >= limits.min_bytes && (counted_bytes > 0 || !is_awaiting);
 
+        // There are enough local records, or something that must be reported at once.
         if is_enough || reads.iter().any(Read::ends_wait) {
             return Some(now);
         }
+        // Some remote reads have records: the others get a moment to finish.
         if remote.iter().any(|read| read.bytes() > 0) {
             let first_at = *waiting.first_at.get_or_insert(now);
             return Some(if is_awaiting {
@@ -221,9 +223,11 @@ impl RemoteReads {
                 now
             });
         }
+        // There is nothing to send yet: wait for remote storage, even beyond the request's deadline.
         if is_awaiting && counted_bytes == 0 {
             return Some(waiting.deadline);
         }
+        // There are too few local records, or a remote read has failed: wait, within both limits.
         if is_awaiting || remote.iter().any(|read| read.error().is_some()) {
             return Some(waiting.deadline.min(deadline));
         }
@@ -274,9 +278,11 @@ impl Waiting {
             .map(|tracked| &tracked.read)
     }
 
-    /// Adds the result of the partition's remote read to `read`, if it has ended. The read may be
-    /// one of this request or of an earlier one. If there is none, starts it, provided that the
-    /// response has room for more.
+    /// Returns `read` with the result of the partition's remote read, if that has ended. `order`
+    /// describes the range to read from remote storage.
+    ///
+    /// The remote read may have been started by this request or by an earlier one. If there is
+    /// none, it is started here, provided that the response has room for more.
     fn take(
         &mut self,
         call: &Call,
@@ -293,6 +299,7 @@ impl Waiting {
         let tracked = self.reads.remove(&key).map(|tracked| tracked.read);
         let started = match tracked.or_else(|| readers.started(&remote, &order)) {
             Some(started) => started,
+            // The response is full, and already has the one batch that may exceed its limit.
             None if left == 0 && (self.bytes > 0 || !room.min_one) => return read,
             None => match readers.start(remote, order) {
                 Ok(started) => started,

@@ -155,7 +155,8 @@ impl Rounds<'_> {
         for (index, (wanted, (slot, interest))) in
             plan.wanted.iter().zip(&mut plan.interests).enumerate()
         {
-            // Skip a partition that cannot have anything new.
+            // Skip a partition that had nothing left to read or is still loading, unless it has
+            // changed since.
             let is_quiet = match self.reads[index].remainder {
                 Remainder::Nothing => true,
                 Remainder::Opening | Remainder::Loading => interest.is_loading(),
@@ -179,6 +180,7 @@ impl Rounds<'_> {
                 Err(code) => self.reads[index] = Read::failed(wanted.partition, code),
             }
 
+            // Only the first partition with records may exceed the size limit, by one batch (KIP-74).
             let read = &self.reads[index];
             room.min_one &= read.slices.is_empty();
             room.left = room.left.saturating_sub(read.bytes());
@@ -203,6 +205,8 @@ impl Rounds<'_> {
         let read = &mut self.reads[index];
         let call = self.call;
         let limits = self.limits;
+
+        // An encrypted topic is not given to a follower that would store it unencrypted.
         if limits.follower.is_some_and(|follower| follower.would_store_in_clear(call, replica)) {
             *read = Read::failed(wanted.partition, ErrorCode::PolicyViolation);
             return;
@@ -214,12 +218,14 @@ impl Rounds<'_> {
         let waiters = replica.waiters();
         let watch = limits.watch();
         interest.subscription.take_if(|subscription| !subscription.is_for(waiters, watch));
+        // A reader that was subscribed already may be served from the latest batches in memory.
         let room = Room { from_memory: interest.subscription.is_some(), ..room };
         let subscription = interest
             .subscription
             .get_or_insert_with(|| Subscription::new(waiters, watch, &self.news, slot));
         subscription.begin_read();
 
+        // A consumer may be sent to a replica in its own rack instead (KIP-392).
         if let Some(referral) = refer_to_nearby_replica(call, replica, wanted, limits) {
             *read = referral;
             return;
@@ -246,6 +252,8 @@ impl Rounds<'_> {
             subscription.end_read(end);
         }
 
+        // The records may be in an object store: in tiered storage, or because the topic is
+        // diskless, and its log has only references to them.
         if !matches!(read.source, Source::Local) || read.has_references(replica, limits) {
             let local = std::mem::replace(read, Read::blank(wanted.partition));
             *read = self.remote.complete(call, limits, replica, wanted, room, local);

@@ -28,6 +28,7 @@ pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSn
         return refused(code);
     }
 
+    // The request must name exactly one partition: that of the metadata log.
     let [topic] = &request.topics[..] else { return refused(ErrorCode::InvalidRequest) };
     let [partition] = &topic.partitions[..] else { return refused(ErrorCode::InvalidRequest) };
     if topic.name != METADATA_TOPIC || partition.partition != 0 {
@@ -38,14 +39,13 @@ pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSn
     let part = match u64::try_from(partition.position) {
         Err(_) => Err(ErrorCode::PositionOutOfRange),
         Ok(position) => {
-            let offset = partition.snapshot_id.end_offset;
-            let epoch = partition.snapshot_id.epoch;
-            let id = request.replica_id;
-            let directory_id = partition.replica_directory_id;
+            let snapshot_id = &partition.snapshot_id;
+            // A fetcher that is no replica has a negative id.
+            let fetcher = ReplicaKey::new(request.replica_id, partition.replica_directory_id);
             let query = SnapshotQuery {
-                replica: (id >= 0).then_some(ReplicaKey::new(id, directory_id)),
+                replica: (request.replica_id >= 0).then_some(fetcher),
                 epoch: partition.current_leader_epoch,
-                snapshot: OffsetAndEpoch::new(offset, epoch),
+                snapshot: OffsetAndEpoch::new(snapshot_id.end_offset, snapshot_id.epoch),
                 position,
                 max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
             };

@@ -54,7 +54,8 @@ impl Stream {
         *self.state.lock() = None;
     }
 
-    /// Handles the arrival of any fetch: it begins a stream, continues one, or ends it.
+    /// Handles the arrival of any fetch: it begins a stream, continues one, or ends it. In a stream a
+    /// follower has several fetches under way, so that it need not wait for each round trip.
     ///
     /// Returns `true` if the fetch continues a stream. The positions in `named` then only confirm
     /// what the follower has written. They are taken out and reported to the partitions, and the
@@ -69,15 +70,18 @@ impl Stream {
         let was_on = self.is_on.swap(follower.is_some(), Ordering::Relaxed);
         let mut state = self.state.lock();
 
+        // An ordinary fetch ends the stream.
         let Some(follower) = follower else {
             *state = None;
             return false;
         };
+        // The first fetch of a stream is served like an ordinary one.
         if !was_on {
             *state = Some(Box::new(State { waiting: 1, ..State::default() }));
             return false;
         }
 
+        // A stream without a state is broken, and stays so.
         let named = std::mem::take(named);
         if let Some(intact) = state.as_mut()
             && intact.confirm(call, &follower, named).is_err()
@@ -102,6 +106,7 @@ impl Stream {
     pub(super) fn note_read(&self, id: TopicIdPartition, wanted: &Wanted) -> Option<Offset> {
         let mut state = self.state.lock();
         let state = state.as_mut()?;
+        // This switches on a deliberate bug, which the simulator must find.
         if faults::is_planted("sent-counts-as-written") {
             state.confirmed.remove(&id);
         }
@@ -123,8 +128,9 @@ impl Stream {
 }
 
 impl State {
-    /// Takes the positions of a request that has arrived, and reports the follower's position to
-    /// each partition that is due. An error means that the stream cannot go on.
+    /// Takes the positions (`named`) that a request of the stream confirms, and reports the
+    /// follower's position to each partition that was read or confirmed since its last report. An
+    /// error means that the stream cannot go on.
     fn confirm(
         &mut self,
         call: &Call,
@@ -149,7 +155,8 @@ impl State {
         while let Some(id) = self.due.pop_first() {
             let replica = call.context.partitions.get(&id).ok_or(ENDED)?;
             let (wanted, view) = self.confirmed.get(&id).zip(replica.open_view()).ok_or(ENDED)?;
-            let epoch = replica.check_reader(wanted.leader_epoch, false)?;
+            let from_any_replica = false;
+            let epoch = replica.check_reader(wanted.leader_epoch, from_any_replica)?;
             let end = view.log_end_offset();
             let is_within = (view.log_start_offset()..=end).contains(&wanted.fetch_offset);
             if !is_within || find_divergence(wanted, &view)?.is_some() {

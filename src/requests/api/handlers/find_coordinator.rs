@@ -92,7 +92,8 @@ async fn check_key(call: &Call, key_type: i8, key: &str) -> Result<&'static str,
     }
 }
 
-/// Finds the coordinator of one key. `topic` keeps the internal topic for the request's other keys.
+/// Finds the coordinator of one key. `topic` caches the coordinators' internal topic for the
+/// request's other keys: `None` until it is looked up, and `Some(None)` if it is not available.
 async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coordinator {
     let name = match check_key(call, key_type, &key).await {
         Ok(name) => name,
@@ -115,6 +116,9 @@ async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coor
     let Some((leader, endpoint)) = reachable_leader else {
         return refused(key, ErrorCode::CoordinatorNotAvailable);
     };
+
+    // After a switchover between clusters, librdkafka needs one error to forget the address of its
+    // old coordinator.
     if moved::is_stuck(call, &key) {
         return refused(key, ErrorCode::CoordinatorNotAvailable);
     }

@@ -35,7 +35,8 @@ const PERMISSIONS: [&permissions::Permission; 3] = [
 ];
 
 /// Validates each resource on this node, changes log levels here, and forwards the other resources
-/// to the controller. Mirrors and tables use this API too, with resource types of their own.
+/// to the controller. Vltava's cluster mirrors and Iceberg tables are managed through this API too,
+/// with resource types of their own, and have their own handlers.
 pub(crate) async fn handle(
     call: Call,
     request: IncrementalAlterConfigsRequest,
@@ -52,6 +53,7 @@ pub(crate) async fn handle(
         });
     }
 
+    // Check the permissions and the values, and then the operator's rules for topics.
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;
@@ -75,6 +77,7 @@ pub(crate) async fn handle(
         topic_rules::refuse_settings(&call.context, resources, results, check_incremental_rules)
             .await;
 
+    // Log levels get their result here. `Ok(None)` marks a resource for the controller.
     let mut local_results = Vec::with_capacity(resources.len());
     for (resource, result) in resources.iter().zip(results) {
         local_results.push(match result.and_then(|()| check_protections(&call, resource)) {
@@ -87,6 +90,8 @@ pub(crate) async fn handle(
     }
 
     let ask_controller = async |resources: Vec<AlterConfigsResource>| {
+        // The controller needs two of the caller's rights: which masks of fields it may lift, and
+        // whether it may give a mirrored topic the settings of its source, even against a rule.
         let changes = Vec::from_iter(resources.iter().map(guarded_change));
         let visible_tags = guards::visible_tags(&call, &changes).await;
         let names: Vec<&str> =
@@ -181,6 +186,7 @@ fn validate(
     resource: &AlterConfigsResource,
     validates_broker_settings: bool,
 ) -> Result<Option<Config>, ApiError> {
+    // Each key may appear once, and needs a value unless it is deleted.
     let keys: Vec<_> = resource
         .configs
         .iter()
@@ -201,8 +207,9 @@ fn validate(
     }
 
     let name = resource.resource_name.as_str();
-    let set = changes.iter().filter(|change| change.operation != Operation::Delete);
-    let sets_own_tls = config_changes::sets_own_tls(config, name, set.map(|change| change.name));
+    let not_deleted = changes.iter().filter(|change| change.operation != Operation::Delete);
+    let sets_own_tls =
+        config_changes::sets_own_tls(config, name, not_deleted.map(|change| change.name));
     match ResourceType(resource.resource_type) {
         ResourceType::BROKER_LOGGER => {
             config_changes::validate_loggers(config, name, &changes).map(|()| None)

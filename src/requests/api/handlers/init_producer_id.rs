@@ -44,7 +44,9 @@ async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Prod
         }
         // Only validated: a producer without a transactional id always gets a new id.
         current_producer(request)?;
-        return Ok((call.context.producer_ids.next(&call.context).await?, 0));
+        let producer_id = call.context.producer_ids.next(&call.context).await?;
+        let first_epoch = 0;
+        return Ok((producer_id, first_epoch));
     };
 
     call.check(&permissions::INIT_TRANSACTION, id).await?;

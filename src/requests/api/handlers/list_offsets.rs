@@ -86,10 +86,11 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
     let read_committed = isolation == Ok(true);
     let replica_id = request.replica_id;
     let repeated = repeated(&request);
-    let mut remote = Vec::new();
+    let mut remote_searches = Vec::new();
 
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
+        // A broker that writes the topic to an Iceberg table reads with a right on the cluster.
         let granted = if call.is_table_writer() {
             call.check_cluster(&permissions::LIST_FOR_TABLE).await
         } else {
@@ -104,7 +105,7 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
             } else if repeated.is_some_and(|repeated| repeated.contains(&wanted.partition_index)) {
                 Err(ErrorCode::InvalidRequest)
             } else if needs_remote(&call, topic_id, wanted) {
-                remote.push(RemoteSearch {
+                remote_searches.push(RemoteSearch {
                     topic_index: response.topics.len(),
                     partition_index: partitions.len(),
                     topic_id,
@@ -116,6 +117,7 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
                 find(&call, topic_id, wanted, read_committed, replica_id).await
             };
 
+            // A follower that asks for the log's start also learns why the log starts there.
             let is_for_follower = found.is_ok() && wanted.timestamp == EARLIEST && replica_id >= 0;
             let mut answer = answer(call.version, wanted, found);
             if is_for_follower && let Some(removals) = removals(&call, topic_id, wanted) {
@@ -130,8 +132,9 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
         });
     }
 
+    // Run the remote searches, and write each result over its placeholder.
     let end = remote_deadline(&call, &request);
-    for chunk in remote.chunks(SEARCHES_MAX) {
+    for chunk in remote_searches.chunks(SEARCHES_MAX) {
         let searches = chunk.iter().map(async |search| {
             let finding = find(&call, search.topic_id, search.wanted, read_committed, replica_id);
             deadline::until(end, finding).await
@@ -224,6 +227,7 @@ async fn find(
     read_committed: bool,
     replica_id: i32,
 ) -> Result<Found, ErrorCode> {
+    // Each special timestamp exists only from some version of the API on.
     let least_version = match wanted.timestamp {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
@@ -239,6 +243,7 @@ async fn find(
     let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
     let replica = call.context.replica(&id)?;
     match replica_id {
+        // A debugging tool may ask any replica, and all others only the leader.
         DEBUGGER => replica.check_epoch(wanted.current_leader_epoch)?,
         _ => replica.check_leader(wanted.current_leader_epoch)?,
     }
@@ -250,6 +255,7 @@ async fn find(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
 
+    // Monitors ask for the ends of all partitions, which should not open every idle log.
     let from_client = replica_id == CONSUMER;
     if from_client && !read_committed && wanted.timestamp == LATEST {
         let leader_epoch = replica.leader_epoch();
@@ -260,7 +266,8 @@ async fn find(
 
     let parts = (&*call.context.partitions, &call.context.readers);
     let found = look_up(parts, &replica, wanted.timestamp, read_committed, from_client).await;
-    // Checked after the end is known, so that no record before it was written under a key.
+    // Encrypted records must not get into an Iceberg table. This is checked after the end is known,
+    // so that no record before that end can have been encrypted meanwhile.
     if call.is_table_writer() && found.is_ok() && is_encrypted(&replica).await? {
         return Err(ErrorCode::PolicyViolation);
     }
@@ -327,6 +334,7 @@ async fn look_up(
         LATEST_TIERED => Ok(with_epoch(view.highest_remote_offset().unwrap_or(-1))),
         EARLIEST_PENDING_UPLOAD => Ok(pending_upload(&view).map_or(NOTHING, with_epoch)),
         _ => {
+            // A search by time, or for the record with the highest timestamp.
             let found = search(parts, replica, &view, timestamp).await?;
             // A record beyond the high watermark may turn out to be committed, so "nothing" could
             // be wrong.

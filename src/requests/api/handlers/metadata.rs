@@ -40,6 +40,7 @@ pub(super) const LISTENER_ERROR_SINCE: i16 = 6;
 /// Describes the brokers and the requested topics. Plain requests for all topics are served by
 /// `metadata_of_all`.
 pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResponse {
+    // Old versions cannot ask for a topic by its id.
     if let Some(topics) = &request.topics
         && call.version < BY_ID_SINCE
         && topics.iter().any(|topic| topic.name.is_none() || !topic.topic_id.is_zero())
@@ -58,8 +59,13 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
 
     let mut topics = match &request.topics {
         None => all_topics(&call, lists_hidden).await,
-        Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call, false).await,
+        // Version 0 has no null list, so an empty one means all topics.
+        Some(topics) if topics.is_empty() && call.version == 0 => {
+            let lists_hidden = false;
+            all_topics(&call, lists_hidden).await
+        }
         Some(topics) => {
+            // Before version 4 a client cannot forbid the creation.
             let may_create = request.allow_auto_topic_creation || call.version < 4;
             some_topics(&call, topics, may_create).await
         }
@@ -81,6 +87,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             call.cluster_operations(&permissions::METADATA_OPERATIONS).await
         } else {
+            // The protocol's value for "not requested".
             i32::MIN
         },
         unknown_tags,
@@ -178,13 +185,14 @@ async fn some_topics(
     topics: &[MetadataRequestTopic],
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
+    // With a policy server, ask about all topics at once. Each name counts as one reference.
     let names = topics.iter().filter_map(|topic| Some((requested_name(topic)?, 1)));
     call.prefetch_decisions(&permissions::METADATA, names).await;
 
     let mut image = call.context.image();
     let mut seen = HashSet::new();
     let mut visible = Vec::new();
-    let mut hidden = Vec::new();
+    let mut unauthorized = Vec::new();
     for topic in topics {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
@@ -198,10 +206,11 @@ async fn some_topics(
         if may_describe(call, &image, topic).await {
             visible.push(topic);
         } else {
-            hidden.push(topic);
+            unauthorized.push(topic);
         }
     }
 
+    // Create the missing topics. `failed` has the error of each that was not created.
     let missing: BTreeSet<String> = visible
         .iter()
         .filter_map(|topic| requested_name(topic))
@@ -219,7 +228,7 @@ async fn some_topics(
         failed.extend(denied.into_iter().map(|name| (name, permissions::METADATA_CREATE.error)));
     }
 
-    let mut described = Vec::with_capacity(visible.len() + hidden.len());
+    let mut described = Vec::with_capacity(visible.len() + unauthorized.len());
     for topic in visible {
         pause_if_due().await;
         described.push(match find_topic(&image, topic) {
@@ -227,7 +236,7 @@ async fn some_topics(
             None => unknown(topic, &failed),
         });
     }
-    described.extend(hidden.into_iter().map(refused));
+    described.extend(unauthorized.into_iter().map(refused));
     described
 }
 

@@ -76,11 +76,12 @@ pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     Ok(Box::pin(async move { framed::<MetadataRequest>(call.head(), respond(&call).await) }))
 }
 
-/// Checks the caller's permissions, and puts its own header and throttle time in front of the
-/// shared body.
+/// Answers a request for all topics. Clients that may see the same topics share one encoded body,
+/// and each gets its own header and throttle time in front of it.
 async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
     let image = call.context.image();
     let permission = &permissions::METADATA_OF_ALL;
+    // For each topic, whether the caller may see it. Empty if there is no authorizer.
     let mut visible = Vec::new();
     if call.has_authorizer() {
         call.prefetch_decisions(permission, image.topics.iter().map(|topic| (&*topic.name, 1)))
@@ -93,7 +94,7 @@ async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
     let listener = call.session.listener.clone();
     let (body, errors) = body(call, Basis { image, listener, version: call.version, visible })?;
 
-    // An empty response receives the throttle time.
+    // The quota writes its throttle time into a response, so an empty one stands in for the body.
     let mut throttled = MetadataResponse::default();
     if let Some(charge) = TimeCharge::new::<MetadataRequest>(call) {
         charge.apply(&mut throttled);

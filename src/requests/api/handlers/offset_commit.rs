@@ -53,9 +53,11 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     }
 
     let group_id = request.group_id.clone();
+    // The response for a failure is prepared here, because the request moves to the coordinator.
     let refusal = request.refused(ErrorCode::UnknownServerError);
     let is_member = request.generation_id_or_member_epoch >= 0;
     let commit = GroupRequest::CommitOffsets { request, version: call.version };
+    // A commit from outside the group, such as a tool's, carries its sender for `vltava undo`.
     let commit = if is_member { commit } else { undo::with_sender(&call, commit, restores) };
     response.merge(match call.context.groups.ask(&group_id, commit).await {
         Ok(GroupReply::CommitOffsets(committed)) => committed,

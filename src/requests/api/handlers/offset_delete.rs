@@ -47,6 +47,7 @@ fn remove_refused(
     granted: Result<(), ErrorCode>,
     topic: &mut OffsetDeleteRequestTopic,
 ) -> Option<OffsetDeleteResponseTopic> {
+    // Without the permission the topic is treated as missing, so that all partitions are removed.
     let (existing, code) = match granted {
         Ok(()) => (image.topics.by_name(&topic.name), ErrorCode::UnknownTopicOrPartition),
         Err(code) => (None, code),

@@ -85,7 +85,9 @@ async fn fetch(
 
     let image = call.context.image();
     let group_id = group.group_id.clone();
-    let unknown = if call.version >= 10 { name_topics(&image, &mut group) } else { Vec::new() };
+    // From version 10 on the request has topic ids, but the coordinator needs names.
+    let unknown_topics =
+        if call.version >= 10 { name_topics(&image, &mut group) } else { Vec::new() };
     // Version 1 has no top-level error, only errors of partitions.
     let topics_for_error = if call.version < 2 { group.topics.clone() } else { None };
 
@@ -103,9 +105,9 @@ async fn fetch(
         return response;
     }
 
-    response
-        .topics
-        .extend(unknown.iter().map(|topic| with_code(topic, ErrorCode::UnknownTopicId.code())));
+    response.topics.extend(
+        unknown_topics.iter().map(|topic| with_code(topic, ErrorCode::UnknownTopicId.code())),
+    );
     pause_if_due().await;
     if call.version >= 10 {
         identify_topics(&image, &mut response);
@@ -113,8 +115,10 @@ async fn fetch(
     response
 }
 
-/// The offsets of the topics that the caller may see. Other topics get an error if they were named, and are left out if
-/// all were requested.
+/// Asks the coordinator for the offsets of a group, after the permission for the group is checked.
+///
+/// A topic that the caller may not see gets an error if the request names it, and is left out if
+/// the request asks for all topics.
 async fn fetch_granted(
     call: &Call,
     mut group: OffsetFetchRequestGroup,
@@ -122,16 +126,18 @@ async fn fetch_granted(
 ) -> OffsetFetchResponseGroup {
     let group_id = group.group_id.clone();
     let permission = &permissions::OFFSET_FETCH_TOPIC;
-    let mut hidden = Vec::new();
+    let mut denied_topics = Vec::new();
     if let Some(topics) = &mut group.topics {
         let denied = call.denied(permission, topics.iter().map(|topic| topic.name.as_str())).await;
-        hidden = topics.extract_if(.., |topic| denied.contains(&topic.name)).collect();
+        denied_topics = topics.extract_if(.., |topic| denied.contains(&topic.name)).collect();
     }
 
     let lists_all = group.topics.is_none();
     let request = GroupRequest::FetchOffsets { request: group, require_stable };
     let asking = call.context.groups.ask(&group_id, request);
     let partition = call.context.groups.partition_for(&group_id);
+    // While the offsets are fetched, confirm that this node is still the coordinator: a replaced
+    // one could return outdated offsets.
     let (reply, is_coordinator) = tokio::join!(asking, async {
         !require_stable || call.context.still_coordinates(OFFSETS_TOPIC, partition).await
     });
@@ -149,7 +155,7 @@ async fn fetch_granted(
             response.topics.retain(|topic| !denied.contains(&topic.name));
         }
         let code = permission.error.code();
-        response.topics.extend(hidden.iter().map(|topic| with_code(topic, code)));
+        response.topics.extend(denied_topics.iter().map(|topic| with_code(topic, code)));
     }
     response
 }

@@ -37,6 +37,8 @@ pub(crate) async fn handle(
                 Ok(()) => find(&call, id, wanted.current_leader_epoch, wanted.leader_epoch).await,
                 Err(code) => Err(code),
             };
+
+            // A partition with an error has -1 for both values.
             let (leader_epoch, end_offset) = *found.as_ref().unwrap_or(&(-1, -1));
             partitions.push(EpochEndOffset {
                 error_code: found.err().unwrap_or(ErrorCode::None).code(),

@@ -248,6 +248,7 @@ fn start(
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
 
+    // The checks that concern the whole request. Their error goes to every partition.
     let transactional_id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
     let mut granted =
         produce_access::check_transaction(&call, transactional_id.as_deref(), &request, grants);
@@ -277,8 +278,9 @@ fn start(
         }
     }
 
-    // A large or a diskless request frees its frame as soon as its batches are written or uploaded.
-    // The topic names borrow from the frame, and would keep it in memory.
+    // A large request, or one for a diskless topic (`collected`), frees its frame as soon as its
+    // batches are written or uploaded. The topic names borrow from the frame, and would keep it in
+    // memory, so they are copied.
     if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
         for topic in topics.iter_mut() {
             topic.name = Text::from(topic.name.as_str());
@@ -336,6 +338,7 @@ async fn wait_for_all(
             if is_long {
                 pause_if_due().await;
             }
+            // Read before the wait, which replaces the batch's state.
             let sequence =
                 if let BatchState::Sent { sequence, .. } = batch { *sequence } else { None };
             all_appended &= batch.wait(deadline, &mut leadership_confirmed).await;
@@ -389,6 +392,7 @@ fn start_topic(
     } else if has_name && !acls_allow_write(call, name, topic.partition_data.len()) {
         terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
     } else {
+        // The ACLs allow the write, but the schema registry's topic has a check of its own.
         terms.granted = terms.granted.and_then(|()| call.check_schemas_write(name));
     }
 
@@ -436,6 +440,7 @@ async fn start_deferred(
         topics.push(start_topic(call, &image, terms, policy_grant, &mut topic, &mut spent_slice));
     }
 
+    // `supplier` gets the data that the checks lack from the schema registry.
     let mut supplier = Supplier::default();
     for TopicBatches { name, topic_id, partitions } in topics.iter_mut() {
         let image = call.context.image.load_full();
@@ -505,7 +510,11 @@ fn start_partition(
     }
 }
 
-/// Like [`start_partition`], with a refusal as its error. The batch is then still in `data`.
+/// Checks the batch of one partition, and passes it to the partition. `check` is the state of a
+/// check that has begun earlier.
+///
+/// A batch whose check cannot end at once is returned as deferred. After an error the batch is
+/// still in `data`.
 fn try_start_partition(
     call: &Call,
     name: &str,
@@ -534,6 +543,7 @@ fn try_start_partition(
             Err((None, rejected))
         }
         Check::Lacks(_) | Check::Heavy(_) => {
+            // The check must wait for the schema registry, or is too much work for this thread.
             let deferred =
                 Deferred { data: std::mem::take(data), granted: Ok(()), check: Some(check) };
             Ok(BatchState::Later(Box::new(deferred)))
@@ -570,6 +580,7 @@ fn admit(
             refused(None, if call.version >= 13 { ErrorCode::UnknownTopicId } else { code })
         }
         ErrorCode::UnknownTopicOrPartition if terms.transactional_id.is_some() => {
+            // The topic may have been deleted a moment ago, which is final for a transaction.
             refused(None, lost_topics::refusal(call, name, data.index))
         }
         code => refused(None, code),
@@ -587,10 +598,13 @@ fn admit(
 
     // Does the partition take records now?
     replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
+    // A mirrored topic is a read-only copy from another cluster. `is_planted` switches on a
+    // deliberate bug, which the simulator must find.
     if replica.settings().is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes")
     {
         return Err(refused_with_message(ErrorCode::PolicyViolation, MIRRORED.to_owned()));
     }
+    // The topic's tenant may have used up its disk space.
     if let Some(message) = call.context.tenants.refusal(&replica, records) {
         return Err(refused_with_message(ErrorCode::KafkaStorageError, message));
     }
@@ -603,8 +617,10 @@ fn admit(
     Ok(replica)
 }
 
-/// Passes a checked batch to its partition: into its inbox, or for a diskless topic into the next
-/// shared object.
+/// Passes a checked batch to its partition, and returns the state in which it awaits the reply.
+///
+/// The batch goes into the partition's inbox. A diskless topic stores its records in an object
+/// store instead, so its batch joins the next object that is uploaded.
 fn send(
     call: &Call,
     replica: Arc<Replica>,
@@ -625,12 +641,14 @@ fn send(
 
     let index = replica.id.partition;
     let sequence = Sequence::from_header(&checked.header);
-    let place = (replica.name.topic.as_str(), replica.id.topic_id, index);
-    // With `acks=0` there is no response and so no retry, and a batch must not be refused for
-    // overtaking.
+    let partition = (replica.name.topic.as_str(), replica.id.topic_id, index);
+
+    // If an earlier batch of this producer was refused and may come again, this batch must not be
+    // appended before it. With `acks=0` there is no response and so no retry, and no such order.
+    // `is_planted` switches on a deliberate bug, which the simulator must find.
     append.may_overtake = terms.acks != 0
         && !vltava_runtime::faults::is_planted("disaster-batch-overtakes")
-        && sequence.is_some_and(|batch| refused_batches::may_overtake(call, place, batch));
+        && sequence.is_some_and(|batch| refused_batches::may_overtake(call, partition, batch));
 
     if let Some(id) = terms.transactional_id
         && checked.header.is_transactional()
@@ -645,6 +663,7 @@ fn send(
             call.session.collected.fetch_add(bytes, Ordering::Relaxed);
         })
     } else {
+        // The topic is diskless, but this broker has no object store.
         Err(ErrorCode::KafkaStorageError)
     };
     sent.map_err(|code| refused(Some(&replica), code))?;

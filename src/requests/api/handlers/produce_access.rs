@@ -61,7 +61,8 @@ fn transactional(request: &ProduceRequest) -> impl Iterator<Item = BatchHeader> 
     })
 }
 
-/// Asks for every permission that `request` needs.
+/// Asks the policy server for every permission that `request` needs: for its transaction, and for
+/// each of its topics in order.
 async fn check_all(call: &Call, request: &ProduceRequest) -> Grants {
     let mut grants = Grants { transaction: false, topics: SmallVec::new() };
     if let Some(id) = request.transactional_id.as_deref()
@@ -100,6 +101,8 @@ async fn check_all(call: &Call, request: &ProduceRequest) -> Grants {
 /// If the request has transactional batches, checks the permission for the transactional `id`, and
 /// that all these batches are from one producer. Batches whose header cannot be read are skipped
 /// here, and refused later.
+///
+/// `grants` are the decisions of a policy server. Without them the ACLs decide, which need no wait.
 pub(super) fn check_transaction(
     call: &Call,
     id: Option<&str>,
@@ -109,6 +112,7 @@ pub(super) fn check_transaction(
     let mut is_authorized = false;
     let mut first_producer = None;
     for header in transactional(request) {
+        // The permission is checked only once, at the first transactional batch.
         if !is_authorized {
             let id = id.ok_or(PRODUCE_TRANSACTION.error)?;
             is_authorized = match grants {

@@ -64,6 +64,7 @@ pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusa
                 tokio::time::sleep(failure_delay(&call.session)).await;
                 return last(refused(&call, ErrorCode::SaslAuthenticationFailed, failure.told));
             }
+            // No exchange is under way. Only a client that is logged in keeps its connection.
             Err(code) => {
                 let why = "SaslAuthenticate request received after successful authentication";
                 let answer = refused(&call, code, why.to_owned());
@@ -103,6 +104,7 @@ pub(in crate::api) fn bare(
     let answer: Pending = Box::pin(async move {
         match step(&context, &peer, &message).await {
             Ok(Progress::Continue(message) | Progress::Done { message, .. }) => {
+                // The reply is bare too: its length, and the message.
                 let mut frame = BytesMut::with_capacity(4 + message.len());
                 frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
                 frame.put_slice(&message);
@@ -115,6 +117,7 @@ pub(in crate::api) fn bare(
         }
     });
 
+    // The metrics count a bare frame as SaslAuthenticate.
     let key = ApiKey::SaslAuthenticate;
     let slot = ApiSlot::new(key.code(), key.name(), session.is_on_controller_listener());
     Ok(Measured::new(answer, slot, began, None))

@@ -162,6 +162,7 @@ async fn apply_one(
     if !topics.is_known(acks.id.topic_id) {
         return Err(ErrorCode::UnknownTopicId);
     }
+    // The highest type of acknowledgement that the version has.
     let type_max = if call.version >= 2 { RENEW } else { REJECT };
     if !are_valid_batches(&acks.batches, type_max, is_renewal) {
         return Err(ErrorCode::InvalidRequest);

@@ -73,14 +73,15 @@ impl Leaders {
 /// One partition of the response, with its records as byte ranges in files.
 type Row = (PartitionData, Vec<RecordsSlice>);
 
-/// Encodes the response, with a row for each partition that was read (`taken`) or acknowledged
-/// (`applied`).
+/// Encodes the response, with a row for each partition that was read (`taken`) or that had
+/// acknowledgements (`applied`). `frame` has the response's top-level fields.
 pub(in crate::api) async fn build(
     call: &Call,
     frame: Frame,
     taken: Vec<Taken>,
     applied: &[Applied],
 ) -> Answer {
+    // `leaders` collects the current leaders to which errors refer the client.
     let mut leaders = Leaders::default();
     let mut topics: BTreeMap<TopicId, BTreeMap<i32, Row>> = BTreeMap::new();
     for taken in taken {
@@ -98,6 +99,7 @@ pub(in crate::api) async fn build(
             .insert(taken.id.partition, (data, taken.slices.into_inner()));
     }
 
+    // Add the results of the acknowledgements, in a new row if the partition was not read.
     for applied in applied {
         let partition = applied.id.partition;
         let rows = topics.entry(applied.id.topic_id).or_default();
@@ -117,7 +119,9 @@ pub(in crate::api) async fn build(
     }
 }
 
-/// Writes the frame. `nodes` are the endpoints of the leaders that the response refers to.
+/// Writes the response field by field, in the order of its schema. The [`Rope`] refers to records
+/// in their files instead of copying them. `nodes` are the endpoints of the leaders that the
+/// response names.
 async fn encode(
     head: Head,
     frame: Frame,

@@ -54,7 +54,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     }))
 }
 
-/// Does the steps above. An error is one of the whole request.
+/// Checks the member and its session, applies the request's acknowledgements, acquires records, and
+/// builds the response. An error is one of the whole request.
 async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, ErrorCode> {
     let group = request.group_id.take();
     let id = request.member_id.take();
@@ -72,6 +73,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     let topics = Topics::authorize(call, &permissions::SHARE_FETCH_TOPIC, partitions).await;
     let applied = share_acknowledge::apply(call, &member, &topics, is_renewal, acknowledged).await;
 
+    // Acquire records, unless the client is over its quota or only renews its locks.
     let settings = share_access::settings(call, &member);
     let mut frame =
         Frame { throttle_time_ms: 0, lock_timeout_ms: settings.record_lock_duration_ms.value };
@@ -99,7 +101,10 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     Ok(share_answer::build(call, frame, taken, &applied).await)
 }
 
-/// Acquires records of the plan's partitions. The plan grows by those that are woken while the request waits.
+/// Acquires records of the plan's partitions, or waits for some.
+///
+/// A large session leaves idle partitions out of its plan. If one of them changes during the wait,
+/// it is added to the plan, and the attempt is repeated.
 async fn acquire(
     call: &Call,
     member: &Member,
@@ -121,6 +126,7 @@ async fn acquire(
             .await;
         }
 
+        // Tells whether the member still waits for the response.
         let is_awaited =
             || sessions.lock_shard(member).is_awaited(member, plan, &call.session.alive);
         let acquirer = Acquirer { member, topics: &topics, is_awaited: &is_awaited };

@@ -37,14 +37,16 @@ pub(in crate::api) fn pick(
     read: &Cleared<&Read>,
     mut order: AcquireOrder,
 ) -> Result<Picked, Error> {
-    let mut withheld = Withheld::new(read.aborted_transactions());
+    let mut aborted = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
     let mut seen: Vec<PlacedBatch> = Vec::new();
     let mut acquired: Vec<AcquiredRecords> = Vec::new();
     let enough = order.records_max.min(share.in_flight_max());
-    let untouched = share.untouched();
+    let first_undelivered = share.untouched();
 
     while acquired.is_empty() && seen.len() < BATCHES_MAX {
+        // Collect the next portion. Once it has some records, a long run of batches without
+        // available records ends it.
         let mut fetched = Vec::new();
         let mut offered = 0;
         let mut unavailable_batches = 0;
@@ -55,10 +57,10 @@ pub(in crate::api) fn pick(
         {
             let base = batch.header.base_offset;
             let last = batch.header.last_offset();
-            let is_aborted = withheld.has(&batch.header);
+            let is_aborted = aborted.has(&batch.header);
             let available = if is_aborted {
                 0
-            } else if base >= untouched {
+            } else if base >= first_undelivered {
                 // These records were never delivered, so there is no need to ask the share partition about each batch.
                 usize::try_from(last - base + 1).unwrap_or(0)
             } else {
@@ -96,8 +98,11 @@ fn batches_with_acquired(
     read.part(&seen)
 }
 
-/// Like [`pick`], for a group that selects records individually. The share partition is offered as many records as may
-/// be in flight.
+/// Acquires records from the batches of `read` for `member`, in a group that selects records
+/// individually and so must look into the batches. Returns the acquired ranges, and the batches
+/// that contain them.
+///
+/// The share partition is offered as many records as may be in flight.
 pub(in crate::api) async fn select(
     share: &Arc<SharePartition>,
     member: &Member,
@@ -105,7 +110,7 @@ pub(in crate::api) async fn select(
     order: AcquireOrder,
     selection: Arc<Selection>,
 ) -> Result<Picked, Error> {
-    let mut withheld = Withheld::new(read.aborted_transactions());
+    let mut aborted = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
     let mut seen = Vec::new();
     let mut fetched = Vec::new();
@@ -117,23 +122,23 @@ pub(in crate::api) async fn select(
         let base = batch.header.base_offset;
         let last = batch.header.last_offset();
         offered += usize::try_from(batch.header.last_offset_delta).unwrap_or(0) + 1;
-        fetched.push(FetchedBatch { base, last, is_aborted: withheld.has(&batch.header) });
+        fetched.push(FetchedBatch { base, last, is_aborted: aborted.has(&batch.header) });
         seen.push(batch);
     }
 
     // Decompress the batches that the share partition has not examined yet, on another thread if
     // they are large.
-    let unknown: Vec<PlacedBatch> = seen
+    let unexamined: Vec<PlacedBatch> = seen
         .iter()
         .zip(share.unknown(&fetched))
         .filter(|(_, is_unknown)| *is_unknown)
         .map(|(batch, _)| *batch)
         .collect();
-    let bytes: usize = unknown.iter().map(|batch| batch.header.size_in_bytes()).sum();
+    let bytes: usize = unexamined.iter().map(|batch| batch.header.size_in_bytes()).sum();
     let slices = read.slices().to_vec();
     let clock = share.clock().clone();
-    let examine = move || examine_batches(&slices, &unknown, &selection, &clock);
-    let facts = if bytes > UNPACKED_HERE_MAX {
+    let examine = move || examine_batches(&slices, &unexamined, &selection, &clock);
+    let examined = if bytes > UNPACKED_HERE_MAX {
         vltava_runtime::blocking::spawn_blocking(examine)
             .await
             .map_err(|_| Error::from(ErrorCode::UnknownServerError))??
@@ -141,7 +146,7 @@ pub(in crate::api) async fn select(
         examine()?
     };
 
-    let acquired = share.select(&member.id, &fetched, facts, &order);
+    let acquired = share.select(&member.id, &fetched, examined, &order);
     let slices = batches_with_acquired(read, seen, &acquired);
     Ok((acquired, slices))
 }

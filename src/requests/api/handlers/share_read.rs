@@ -218,6 +218,7 @@ pub(in crate::api) async fn take(
             // Records that a disconnected member acquires count as delivered. Many such members would exhaust their
             // delivery limit.
             drop(changes);
+            // This member may have used up a wake-up, so another waiting member is woken.
             for share in &shares {
                 share.pass_on(options.watch());
             }
@@ -226,12 +227,13 @@ pub(in crate::api) async fn take(
 
         if is_enough || is_over {
             let taken = acquire_all(call, acquirer.member, &mut attempts, options).await;
-            // As in Kafka, the error of a share partition that cannot be opened is sent with the other partitions'
-            // records.
             let has_records = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
+            // The shortcut has brought nothing, so read all partitions.
             if is_backlog && !has_records {
                 continue;
             }
+            // As in Kafka, a share partition that cannot be opened does not end the wait: its error
+            // is sent with the other partitions' records.
             if is_over
                 || has_records
                 || options.min_bytes == 0
@@ -290,7 +292,10 @@ fn wake_other_members(
     }
 }
 
-/// Opens the share partitions for one read attempt. One that opens slowly does not delay the others.
+/// Returns an attempt for each of `partitions`, with its share partition: the group's state of
+/// delivery, which must first be loaded ("opened") from the share coordinator.
+///
+/// A share partition that is not loaded in time is left as `None`, and does not delay the others.
 async fn open(
     call: &Call,
     acquirer: &Acquirer<'_>,
@@ -309,6 +314,7 @@ async fn open(
         attempts.push(Attempt { id, share, from: None, read: None });
     }
 
+    // Load the missing share partitions. If others can be read already, wait only briefly.
     let has_open = attempts.iter().any(|attempt| attempt.open_share().is_some());
     let mut closed: Vec<_> =
         attempts.iter_mut().filter(|attempt| attempt.share.is_none()).collect();
@@ -415,23 +421,24 @@ async fn acquire_all(
     attempts: &mut [Attempt],
     options: &FetchOptions,
 ) -> Vec<Taken> {
-    // Asked first: a check that gets no answer ends the request, which must not have used up deliveries by then.
+    // The permissions for masked fields are checked first. A check that gets no answer from the
+    // policy server ends the request, which must not have used up deliveries by then.
     let topics = attempts
         .iter()
         .filter(|attempt| attempt.read.as_ref().is_some_and(|read| read.bytes() > 0))
         .map(|attempt| attempt.id.topic_id);
     let mut reader_masks = ReaderMasks::new(call, &permissions::SHARE_FETCH_TAG, topics).await;
 
-    let mut left = options.records_max;
+    let mut records_left = options.records_max;
     let mut results = Vec::with_capacity(attempts.len());
     for attempt in attempts {
         pause_if_due().await;
         let taken = match (&attempt.share, attempt.read.take()) {
             (Some(Err(code)), _) => unopened(attempt.id, *code),
-            (Some(Ok(share)), Some(read)) if left > 0 => {
+            (Some(Ok(share)), Some(read)) if records_left > 0 => {
                 let order = AcquireOrder {
                     from: attempt.from.unwrap_or(0),
-                    records_max: left,
+                    records_max: records_left,
                     batch_size: options.batch_size,
                     is_strict: options.is_strict,
                 };
@@ -441,11 +448,12 @@ async fn acquire_all(
                 taken
             }
             (_, read) => {
+                // The partition was not read, or the member has enough records.
                 attempt.read = read;
                 Taken::nothing(attempt.id)
             }
         };
-        left = left.saturating_sub(taken.acquired.iter().map(count).sum());
+        records_left = records_left.saturating_sub(taken.acquired.iter().map(count).sum());
         results.push(taken);
     }
     results
@@ -479,6 +487,7 @@ async fn acquire(
     read: Read,
     order: AcquireOrder,
 ) -> (Read, Taken) {
+    // Retention has deleted the records. That is no failure: the group continues after them.
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {
         return (read, Taken::nothing(id));
     }
@@ -489,6 +498,7 @@ async fn acquire(
 
     // Twice the stored size leaves room for the header of each masked record. Only acquired batches are sent.
     let bytes_max = 2 * read.bytes();
+    // A group that selects records individually may have to look at more than the member takes.
     let offsets_max =
         if share.selection().is_some() { share.in_flight_max() } else { order.records_max };
     // Mask before acquiring, or records that cannot be served would use up their deliveries.

@@ -108,9 +108,11 @@ fn join_matching(topics: &BTreeSet<&str>, matches: impl Fn(&str) -> bool) -> Str
     matching.join(",")
 }
 
-/// Creates internal topics. The error is the message for the application.
+/// Creates the missing internal topics of a Streams application, with the caller's permissions. The
+/// error is the message for the application.
 async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), String> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    // The right to create topics is given either on the cluster or on each topic.
     if !call.may_cluster(&permissions::STREAMS_CREATE_ANY).await {
         let denied =
             call.denied(&permissions::STREAMS_CREATE_TOPIC, names.iter().map(String::as_str)).await;
@@ -120,6 +122,7 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
         }
     }
 
+    // A replication factor of -1 leaves the choice to the broker.
     for topic in topics.iter_mut().filter(|topic| topic.replication_factor == -1) {
         topic.replication_factor = call.context.config.load().added_replication_factor();
     }

@@ -106,11 +106,12 @@ async fn verify_transaction(
     // No verification is needed if the partition knows the transaction already. Otherwise the verification guard is
     // passed to the append.
     let verifying = replica.with_log(move |log| {
+        // The epoch of the coordinator that has ended the producer's last transaction here.
         let ended_by = log.producers().ended_by(beginning.producer_id);
         (log.verify(&beginning, now), ended_by)
     });
-    let (verified, ended_by) = verifying.await?;
-    let Some(guard) = verified.map_err(|error| error.code)? else {
+    let (guard_if_new, ended_by) = verifying.await?;
+    let Some(guard) = guard_if_new.map_err(|error| error.code)? else {
         return Ok(VerificationGuard::None);
     };
 

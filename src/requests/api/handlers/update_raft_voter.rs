@@ -64,13 +64,13 @@ async fn check_request(
     if !has_key || !has_valid_versions {
         return Err(ErrorCode::InvalidRequest);
     }
-    let default = endpoints
+    let controller_index = endpoints
         .iter()
         .position(|endpoint| endpoint.name.eq_ignore_ascii_case(&listener))
         .ok_or(ErrorCode::InvalidRequest)?;
 
     // Controllers connect to the first endpoint.
-    endpoints.swap(0, default);
+    endpoints.swap(0, controller_index);
     let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);
     let voter = Voter { key, endpoints, kraft_versions: (min, max) };
     Ok(VoterChange::Update { voter, epoch: request.current_leader_epoch })

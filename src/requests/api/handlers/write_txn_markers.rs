@@ -86,7 +86,8 @@ pub(in crate::api) async fn write(
     write_if(context, Ok(()), request).await
 }
 
-/// Like [`write`]. If the permission is not `granted`, each partition gets that error instead.
+/// Writes the markers of `request` to their partitions, and waits a limited time for them to be
+/// replicated. If the permission is not `granted`, each partition gets that error instead.
 async fn write_if(
     context: &Context,
     granted: Result<(), ErrorCode>,
@@ -98,6 +99,7 @@ async fn write_if(
     for marker in request.markers {
         let end = end(&marker);
         for topic in marker.topics {
+            // The topic may have been deleted and created again since the transaction wrote to it.
             let is_same_topic =
                 image.topics.id(&topic.name).is_some_and(|id| may_mean(&topic.unknown_tags, id));
             let partitions: Vec<_> = topic
@@ -118,6 +120,7 @@ async fn write_if(
         }
     }
 
+    // Wait for all writes, with one deadline for all of them.
     let deadline = Instant::now() + COMMIT_WAIT;
     let mut results = Results::new();
     let mut topic_indexes: HashMap<(i64, String), usize> = HashMap::new();

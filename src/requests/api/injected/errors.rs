@@ -184,8 +184,9 @@ fn names_target_as<R: Refusable>(subject: &Subject, rule: &Rule) -> bool {
     request::<R>(subject).is_some_and(|mut request| request.retain(&is_target(&subject.call, rule)))
 }
 
-/// Splits a request of the type `R`: the partitions that `rule` is for get `code`, and the others
-/// are started as a request of their own. The answer has the results of both.
+/// Splits a request of the type `R`, which is in `subject`: the partitions that `rule` is for get
+/// `code`, and the others are started as a request of their own. The answer has the results of
+/// both.
 fn refuse_as<R: Refusable>(
     subject: Subject,
     rule: &Rule,
@@ -200,6 +201,7 @@ fn refuse_as<R: Refusable>(
     failed.retain(&is_target);
     failed.note(call, code);
 
+    // If anything is left, encode it again, and pass it to the other rules and its handler.
     let mut others = None;
     if R::HAS_TOPICS && rest.retain(&|name, id, index| !is_target(name, id, index)) {
         let mut writer = Writer::new();
@@ -467,6 +469,8 @@ impl Refusable for add_partitions_to_txn::AddPartitionsToTxnRequest {
 }
 
 impl Refusable for offset_fetch::OffsetFetchRequest {
+    /// Puts `error_code` wherever some version of the response has its error: at the top, in each
+    /// group, and for version 1 in each partition.
     fn refuse(&self, error_code: i16, version: i16, response: &mut Self::Response) {
         use offset_fetch::{
             OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,

@@ -137,6 +137,7 @@ impl Subject {
                 continue;
             }
 
+            // An incremental fetch does not name all its partitions, so its session is ended first.
             if rule.needs_partitions() && errors::is_incremental_fetch(self) {
                 return Some(Verdict::NeedsFullFetch);
             }
@@ -144,7 +145,8 @@ impl Subject {
                 continue;
             }
 
-            // A client that has gone would never see the fault, so it gets no hit.
+            // A client that has gone would never see the fault, so it must not use up one of the
+            // rule's `times`. `count` uses one up, and tells whether any was left.
             let applies = if peer::has_gone(&self.call.session) && errors::is_answered(self) {
                 rule.times.is_none()
             } else {
@@ -157,7 +159,8 @@ impl Subject {
         None
     }
 
-    /// Carries out `verdict`. `working` is the handler, if it has begun.
+    /// Gives the request the fault of the rule that has matched it: an error, a lost response, a
+    /// dropped request or a delay. `working` is the request's handler, if that has already begun.
     fn apply(mut self, verdict: Verdict, working: Option<Pending>) -> Result<Pending, Refusal> {
         let Verdict::Hit(hit) = verdict else {
             return Ok(Box::pin(std::future::ready(errors::end_fetch_session(&self.call))));
@@ -170,6 +173,7 @@ impl Subject {
         let answer: Pending = match hit.rule.action {
             Action::Error(code) => return errors::refuse(self, &hit.rule, code),
             Action::Lose => {
+                // The request takes effect, but the connection closes instead of the response.
                 let working = working.map_or_else(|| self.handle(), Ok)?;
                 Box::pin(async move {
                     working.await;
@@ -177,6 +181,8 @@ impl Subject {
                 })
             }
             Action::Drop => Box::pin(async move {
+                // The client gets no response until it leaves, the rule is removed, or the
+                // connection would be closed as idle.
                 let idle_ms = self.call.context.config.load().connections_max_idle_ms();
                 let idle = Duration::from_millis(u64::try_from(idle_ms).unwrap_or(u64::MAX));
                 self.hold(idle, || hit.has_rule() && !peer::has_gone(&self.call.session)).await;
@@ -193,7 +199,8 @@ impl Subject {
             }),
         };
 
-        // Later Produce requests of the connection must not overtake this one, nor use up faults behind a lost answer.
+        // `is_long` keeps the connection from starting its next request. A later Produce request
+        // must not overtake this one, nor use up a rule's `times` behind a lost response.
         session.is_long.fetch_or(is_new, Ordering::Relaxed);
         Ok(answer)
     }

@@ -1,4 +1,5 @@
-//! One rule of the command `fail`: which requests it matches, and what happens to them. Only parses.
+//! One rule of the command `fail`, with which a test makes `vltava dev --test` fail some requests
+//! on purpose: which requests the rule matches, and what happens to them. This file only parses.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Parses the words after `fail`. The error tells the user how to write the rule.
+    /// Parses the words after `fail`, such as `Produce error=NOT_ENOUGH_REPLICAS topic=orders times=3`.
+    /// The error tells the user how to write the rule.
     pub fn parse(words: &[String]) -> Result<Self, String> {
         let (api, rest) = words.split_first().ok_or(USAGE)?;
         let api = parse_api(api)?;
@@ -81,10 +83,12 @@ impl Rule {
 
         let action = action.ok_or_else(|| format!("the rule has no action; {USAGE}"))?;
         if matches!(action, Action::Error(_)) {
-            check_api(api, "error=", errors::apis(false).collect())?;
+            let must_name_topics = false;
+            check_api(api, "error=", errors::apis(must_name_topics).collect())?;
         }
         if topic.is_some() {
-            check_api(api, "topic=", errors::apis(true).collect())?;
+            let must_name_topics = true;
+            check_api(api, "topic=", errors::apis(must_name_topics).collect())?;
         }
         if partition.is_some() && (topic.is_none() || api == ApiKey::CreateTopics) {
             return Err("partition= needs topic=, and an API that names partitions".to_owned());

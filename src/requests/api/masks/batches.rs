@@ -65,8 +65,11 @@ pub(super) fn offsets_in(header: &BatchHeader) -> usize {
     usize::try_from(header.last_offset_delta).unwrap_or(0) + 1
 }
 
-/// Masks `stored` up to the first batch that does not fit or cannot be served. `origin_of` says where the batch at an
-/// offset has come from.
+/// Masks the batches in `stored`, up to the first that exceeds `bounds` or cannot be masked. The
+/// error of such a batch is in the result's `stop`.
+///
+/// `origin_of` tells where the batch at an offset has come from: a batch that a mirror has copied
+/// has the schema ids of its source cluster.
 pub(super) fn rewrite<'m>(
     masker: &mut Masker<'m>,
     parts: &Parts,
@@ -74,31 +77,33 @@ pub(super) fn rewrite<'m>(
     bounds: Bounds,
     origin_of: impl Fn(Offset) -> Option<Origin<'m>>,
 ) -> Rewritten {
-    let mut done = Rewritten { bytes: Vec::with_capacity(stored.len()), ..Rewritten::default() };
+    let mut rewritten =
+        Rewritten { bytes: Vec::with_capacity(stored.len()), ..Rewritten::default() };
     let mut work =
         Work { masker, parts, key: Vec::new(), value: Vec::new(), unpacked: 0, is_changed: false };
     let mut offsets = 0;
 
     for batch in split(stored) {
         let masked = batch.map_err(corrupt).and_then(|batch| {
-            done.stop_offset = batch.header().base_offset;
+            // Noted in advance, in case this batch fails.
+            rewritten.stop_offset = batch.header().base_offset;
             work.masker.set_origin(origin_of(batch.header().base_offset));
             Ok((batch, work.mask_batch(&batch)?))
         });
         let (batch, changed) = match masked {
             Ok(masked) => masked,
             Err(error) => {
-                done.stop = Some(error);
+                rewritten.stop = Some(error);
                 break;
             }
         };
 
         let bytes = changed.as_deref().unwrap_or(batch.bytes());
         // The first batch is taken whatever its size.
-        if !done.bytes.is_empty() && done.bytes.len() + bytes.len() > bounds.bytes_max {
+        if !rewritten.bytes.is_empty() && rewritten.bytes.len() + bytes.len() > bounds.bytes_max {
             break;
         }
-        done.bytes.extend_from_slice(bytes);
+        rewritten.bytes.extend_from_slice(bytes);
         offsets += offsets_in(batch.header());
         if work.unpacked >= bounds.unpacked_max || offsets >= bounds.offsets_max {
             break;
@@ -106,7 +111,12 @@ pub(super) fn rewrite<'m>(
     }
 
     let problem = work.masker.problem().map(str::to_owned);
-    Rewritten { unpacked: work.unpacked, has_missed: work.masker.has_missed(), problem, ..done }
+    Rewritten {
+        unpacked: work.unpacked,
+        has_missed: work.masker.has_missed(),
+        problem,
+        ..rewritten
+    }
 }
 
 fn corrupt(error: RecordsError) -> ApiError {
@@ -234,6 +244,7 @@ impl Work<'_, '_> {
         // With a list of allowed headers every record counts as changed, or the mark would tell
         // whether a record had an unlisted header.
         let is_more_than_value = is_key_changed || self.parts.headers != Approval::All;
+        // `extent` becomes the value of the added header, and tells the reader what was masked.
         let (value, extent): (_, &[u8]) = match (masked, is_more_than_value) {
             (Masked::Same, false) => {
                 builder.append_record(record);
@@ -290,11 +301,14 @@ impl Work<'_, '_> {
         masked
     }
 
-    /// Returns whether the record's key is replaced by its pseudonyms, which are then in
-    /// `self.key`. `id` is the last header with the key's schema id.
+    /// Masks the record's key. Returns whether it was replaced by a key with pseudonyms, which is
+    /// then in `self.key`.
+    ///
+    /// `id` is the last header with the key's schema id, and `has_earlier_ids` tells whether the
+    /// record has several such headers.
     ///
     /// # Errors
-    /// The key has something to hide, and no pseudonym for it. A key is never emptied.
+    /// The key has a field to mask, and there is no pseudonym for it. A key is never emptied.
     fn mask_key(
         &mut self,
         record: &Record<'_>,
@@ -318,8 +332,9 @@ impl Work<'_, '_> {
             return Ok(true);
         }
 
-        let is_hidden =
+        let needs_masking =
             self.masker.key_is_hidden(id, key) || self.parts.fields.keys != Approval::All;
+        // A reader might decode the key by an earlier header, whose schema may mask other fields.
         if has_earlier_ids
             && has_unsafe_id(record, KEY_HEADER, |other| {
                 Some(other) != id && self.masker.earlier_key_is_hidden(other, key)
@@ -327,9 +342,9 @@ impl Work<'_, '_> {
         {
             return Err(self.refusal());
         }
-        if is_hidden && !self.masker.key(id, key, &mut self.key) {
+        if needs_masking && !self.masker.key(id, key, &mut self.key) {
             return Err(self.refusal());
         }
-        Ok(is_hidden)
+        Ok(needs_masking)
     }
 }

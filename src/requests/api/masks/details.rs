@@ -1,5 +1,9 @@
 //! A topic's pseudonyms and its list of the fields that readers may get, from its settings and the
 //! broker's master keys.
+//!
+//! Fields of a schema can carry tags, such as `PII`, and are masked for readers without the right
+//! to the tag. A pseudonym is one way to mask: equal values get equal replacements, which are
+//! computed with a secret key.
 
 use std::time::Duration;
 
@@ -35,7 +39,9 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// The parts for a reader who may not see the tags `hidden`. The error says why that reader must wait.
+    /// Returns how to mask the topic for a reader who may not see the tags `hidden`: which tags get
+    /// pseudonyms, and what of keys, values and headers may be shown. The error says why that reader
+    /// must wait.
     pub(super) async fn for_reader(
         context: &Context,
         settings: &ConfigMap,
@@ -43,11 +49,14 @@ impl Parts {
     ) -> Result<Self, String> {
         let mut tags = listed(settings, PSEUDONYM_TAGS);
         tags.retain(|tag| hidden.iter().any(|hidden_tag| hidden_tag == tag));
+
+        // `masked.except` lists the only paths that are shown. Without it, no list restricts them.
         let approval = match listed(settings, EXCEPT) {
             items if items.is_empty() => Approval::All,
             items => Approval::Paths(items.into_iter().map(str::to_owned).collect()),
         };
 
+        // The list does not apply within keys that it names as a whole, or that are pseudonyms.
         let key_tag = listed(settings, KEY_TAG).pop();
         let keys = approval.of("key");
         let keys = if keys.is_listed() || key_tag.is_some() { Approval::All } else { keys };
@@ -81,7 +90,8 @@ impl Parts {
     }
 }
 
-/// Derives the key for the pseudonyms of each tag from the topic's secret.
+/// Derives the key for the pseudonyms of each tag from the topic's secret, which is one of the
+/// broker's master keys. Returns each tag with its key.
 ///
 /// All brokers must make the same pseudonyms. So the secret's fingerprint is stored in the metadata
 /// at its first use, and a broker with another secret gets an error.
@@ -95,6 +105,7 @@ async fn derive_pseudonym_keys(
         .ok_or(format!("the topic has {PSEUDONYM_TAGS}, but no {SECRET}"))?;
     let masters = context.logs.as_ref().ok_or("this node is no broker")?.master_keys();
     let fingerprint = || {
+        // The fingerprint is the first eight bytes of a derived key, as a decimal number.
         let digest = masters.derive(secret, "fingerprint")?;
         Ok::<_, String>(u64::from_be_bytes(std::array::from_fn(|index| digest[index])).to_string())
     };
@@ -104,6 +115,7 @@ async fn derive_pseudonym_keys(
         let report =
             resource_with((REPORT, secret), "secret", [("fingerprint", Some(fingerprint()?))]);
         let noting = async {
+            // The response is ignored: what counts is the fingerprint that arrives in the metadata.
             drop(context.controller.send(alter_request(vec![report])).await);
             drop(context.shown.subscribe().wait_for(|_| stored_fingerprint().is_some()).await);
         };

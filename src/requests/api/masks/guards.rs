@@ -33,12 +33,15 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
     let image = call.context.image();
     let mut visible = Vec::new();
     for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
+        // A topic that gets an Iceberg table.
         if change.keys.contains(&tables::MODE)
             && call.may(&permissions::BEGIN_TABLE, change.name).await
         {
             visible.push(change.name.to_owned());
         }
 
+        // Skip a change that cannot uncover fields, by the keys that it sets or drops. A request
+        // that replaces all settings drops those that it does not name.
         let no_settings = ConfigMap::new();
         let settings =
             image.configs.topic(change.name).map_or(&no_settings, |settings| &**settings);
@@ -77,7 +80,7 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
             (change.replaces || change.keys.iter().copied().any(masks::can_uncover))
                 && masks::settings_of(&image, change.name).is_some()
         }
-        // The brokers' default settings have the duplicates of the topics' tags.
+        // The brokers' default settings hold a copy of the topics' masked tags.
         ResourceType::BROKER if change.name.is_empty() => {
             (change.replaces || change.keys.iter().copied().any(own_settings::is_reserved))
                 && masks::masked_topics(&image).next().is_some()

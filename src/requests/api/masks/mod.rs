@@ -1,4 +1,6 @@
-//! Masked fields: a reader without the right to a topic's tag gets the fields with that tag blank.
+//! Masked fields. The fields of a schema can carry tags, such as `PII`. If a topic masks a tag, the
+//! broker rewrites its records for each reader without the right to that tag, so that the fields
+//! with the tag are blank.
 //!
 //! ```text
 //! Fetch, ShareFetch ─► mask_for: the hidden tags ─► apply: a recent registry, a thread ─► batches: the new batches
@@ -134,6 +136,7 @@ impl Call {
             return Ok(None);
         }
 
+        // A table's writer may give up on a missing schema only if all brokers support that.
         let is_for_table = self.is_table_writer() && LAST_VALUES.broker_without(&image).is_none();
         Ok(Some(Arc::new(Mask { is_for_table, ..Mask::new(&image, id, topic, settings, hidden) })))
     }
@@ -191,6 +194,8 @@ impl Mask {
     ) -> Result<Served, ErrorCode> {
         let store = &context.schemas;
         let slices = Arc::new(slices);
+
+        // Load the topic's pseudonym keys, and its lists of what readers may get.
         let parts = match &self.details {
             Some(settings) => Box::pin(Parts::for_reader(context, settings, &self.hidden)).await,
             None => Ok(Parts::default()),
@@ -206,12 +211,14 @@ impl Mask {
                 );
             }
         };
-        // A table may get a marked, empty value and go on. Not in a mirrored topic: its source
-        // settles each doubt, however long it is away.
+
+        // If a value cannot be masked for now, the writer of an Iceberg table may get a marked,
+        // empty value and go on. In a mirrored topic it waits instead, because the source cluster
+        // can tell which schema the record has, however long it is away.
         let marks_withheld = self.is_for_table && self.source.is_none();
         let parts = Arc::new(Parts { marks_withheld, ..parts });
-        // Read before the registry's state is taken, so that the state has the schemas that settled
-        // these offsets.
+        // For a mirrored topic, read up to which offsets the source's schemas are known. This comes
+        // before the registry's state is taken, so that the state has those schemas.
         let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
 
         // Masks the batches on another thread, with the given state of the registry.
@@ -226,34 +233,35 @@ impl Mask {
                 let began = Instant::now();
                 (mask.rewrite(&plans, &parts, &loaded, &slices, bounds, ends), began.elapsed())
             });
-            let (done, spent): (_, Duration) =
+            let (rewritten, spent): (_, Duration) =
                 working.await.map_err(|_| ErrorCode::UnknownServerError)?;
             if let Some(meter) = meter {
                 meter.add(spent);
             }
-            done.map_err(|error| {
+            rewritten.map_err(|error| {
                 tracing::error!(topic = %self.topic, %error, "the log cannot be read");
                 error.code()
             })
         };
 
         let recent = store.recent().await.ok_or_else(|| self.report_stale_registry(context, id))?;
-        let mut done = attempt(recent.clone()).await?;
-        if done.has_missed {
+        let mut rewritten = attempt(recent.clone()).await?;
+        if rewritten.has_missed {
             // The schema may have been registered a moment ago, on another broker.
             let latest =
                 store.confirm().await.ok_or_else(|| self.report_stale_registry(context, id))?;
             if (latest.topic, latest.next) != (recent.topic, recent.next) {
-                done = attempt(latest).await?;
+                rewritten = attempt(latest).await?;
             }
         }
 
+        // Records of a mirrored topic were held back: ask the source, for the client's retry.
         if let Some(source) = &self.source
-            && done.stop.as_ref().is_some_and(|stop| stop.code == WITHHELD)
+            && rewritten.stop.as_ref().is_some_and(|stop| stop.code == WITHHELD)
         {
             source.ask(context, id);
         }
-        self.finish(context, id, done)
+        self.finish(context, id, rewritten)
     }
 
     /// Loads the batches and masks them. Waits for the disk, and may parse schemas, so it runs on
@@ -294,10 +302,10 @@ impl Mask {
         &self,
         context: &Context,
         id: TopicIdPartition,
-        done: Rewritten,
+        rewritten: Rewritten,
     ) -> Result<Served, ErrorCode> {
         let topic = &self.topic;
-        if let Some(why) = done.problem
+        if let Some(why) = rewritten.problem
             && EMPTIED.passes()
         {
             tracing::info!(topic, why, "a reader of masked fields gets empty values");
@@ -305,13 +313,18 @@ impl Mask {
 
         // If some batches were masked, the next read begins with the batch that has stopped this
         // one, and gets the error.
-        let error = match done.stop {
-            Some(error) if done.bytes.is_empty() => error,
-            _ => return Ok(Served { batches: done.bytes.into(), unpacked: done.unpacked }),
+        let error = match rewritten.stop {
+            Some(error) if rewritten.bytes.is_empty() => error,
+            _ => {
+                return Ok(Served {
+                    batches: rewritten.bytes.into(),
+                    unpacked: rewritten.unpacked,
+                });
+            }
         };
 
         let partition = id.partition;
-        let offset = done.stop_offset;
+        let offset = rewritten.stop_offset;
         let why = error.text();
         if REFUSED.passes() {
             tracing::warn!(topic, partition, offset, why, "records cannot be masked");
@@ -369,6 +382,7 @@ fn load(slices: &[RecordsSlice], bounds: Bounds) -> Result<Bytes, Error> {
         slices = slices_of(&slices, &wanted);
     }
 
+    // A single slice that is in memory already needs no copy.
     if let [only] = slices.as_slice()
         && let Some(bytes) = only.bytes()
     {

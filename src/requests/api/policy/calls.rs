@@ -77,6 +77,7 @@ impl Call {
         let config = self.context.config.load();
         let controller_listener = is_forwarded.then(|| config.controller_listener_name());
         let listener = self.shown_listener(controller_listener.as_deref());
+        // A request on behalf of an HTTP client has no security protocol of Kafka.
         let protocol = if session.is_on_behalf { None } else { config.security_protocol(listener) };
         let local_address = config
             .listeners()
@@ -94,6 +95,7 @@ impl Call {
             host: &session.host,
             listener,
             security_protocol: protocol.map_or(HTTP, |protocol| protocol.name()),
+            // In the form of Kafka's connection ids, with zeros for its thread and its counter.
             connection_id: &format!("{local_address}-{}:{}-0-0", session.host, session.peer.port()),
             software: software.map(|(name, version)| (name.as_str(), version.as_str())),
             client_id: self.client_id.as_deref().unwrap_or_default(),
@@ -142,9 +144,11 @@ impl Call {
         if !self.is_asked_twice(question) {
             return ask_as(self.is_forwarded());
         }
-        // Both must allow: on the client's listener, and on the controller's.
-        let first = ask_as(false);
-        let second = ask_as(true);
+        // Kafka's plug-in would be asked on the client's listener, and again on the controller's
+        // after forwarding. Both answers must allow it.
+        let is_forwarded = true;
+        let first = ask_as(!is_forwarded);
+        let second = ask_as(is_forwarded);
         Decision::Asked(Box::pin(async move {
             match first.await {
                 Some(rule) if rule.is_allowed() => second.await,
@@ -231,7 +235,8 @@ impl Call {
         }
     }
 
-    /// The operations that the policy allows on a resource, as bits.
+    /// The operations that the policy allows on a resource, as bits (KIP-430). All questions are sent
+    /// before any answer is awaited.
     pub(in crate::api) fn operations_by_policy(
         &self,
         policy: &Arc<Policy>,

@@ -177,7 +177,8 @@ impl Policy {
         }
     }
 
-    /// Decides from the cache, or asks the server with `input`. The question goes on if the result is dropped.
+    /// Decides from the cache, or asks the server with `input`. `key` identifies the caller and the
+    /// question. A request to the server goes on even if the result is dropped.
     ///
     /// A cached answer that is due for renewal is returned at once, and renewed in the background.
     /// Equal questions share one request to the server.
@@ -197,6 +198,7 @@ impl Policy {
         let cached = match state.cache.find(key, now) {
             Found::Fresh(is_allowed) => return Decision::Known(Some(Rule::Policy(is_allowed))),
             Found::Due(is_allowed) => Some(Rule::Policy(is_allowed)),
+            // An expired answer is used only while the server is down.
             Found::Old(is_allowed) if is_down => Some(Rule::Policy(is_allowed)),
             Found::Old(_) | Found::Missing => None,
         };
@@ -206,6 +208,7 @@ impl Policy {
             return Decision::Known(cached);
         }
 
+        // Join an equal question that is under way, or else send this one.
         let mut receiver = match state.open.get(&key).cloned() {
             Some(receiver) => receiver,
             // A server that is down gets only an occasional probe, so that nobody waits for a
@@ -298,9 +301,11 @@ impl Policy {
         }
     }
 
-    /// Waits for a turn, asks the server, and updates the server's health and the metrics.
+    /// Asks the server the question `open` with `input`, and updates the server's health and the
+    /// metrics. Only a limited number of questions is sent at a time.
     async fn exchange(&self, input: &str, open: &OpenQuestion) -> Outcome {
         let _turn = self.turns.acquire().await;
+        // The server may have gone down during the wait. Then only a probe tries it.
         if !open.is_probe && self.state.lock().health.is_down() {
             return Err(Failure::Unreachable);
         }

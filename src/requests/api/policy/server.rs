@@ -164,7 +164,8 @@ impl Server {
         let response = match self.endpoint.call(&message, [TIMEOUT; 2]).await {
             Ok(response) => response,
             Err(NoResponse { why, is_too_long }) => {
-                // A policy that is slow for one input must not pass for an outage, which may allow everything.
+                // An outage may allow everything (`allow.on.error`). So a server that is alive,
+                // and only slow for this input, must not count as unreachable.
                 let is_only_this_input =
                     is_too_long || (began.elapsed() >= TIMEOUT && self.is_alive().await);
                 return Err((
@@ -184,6 +185,7 @@ impl Server {
             502..=504 => Failure::Unreachable,
             _ => Failure::Other,
         };
+        // An error of the policy itself, described in the body, says more than the status.
         Err(match opa::policy_error(&response.body) {
             Some(why) => (Failure::Broken, why),
             None => (failure, format!("status {}: see the server's log", response.status)),

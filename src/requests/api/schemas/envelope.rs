@@ -84,8 +84,10 @@ pub fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
     }
 }
 
-/// Serves a broker's envelope: it gives the connection the identity of the broker's client, or has
-/// a change to write.
+/// Serves an envelope in which another broker acts for one of its HTTP clients.
+///
+/// If the content is [`ACT`], the connection's further requests get that client's identity. Any
+/// other content is a change of the schema registry, which is written here in the client's name.
 fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let envelope: EnvelopeRequest = decode(&call, reader)?;
     let request = if envelope.request_data == ACT {

@@ -23,8 +23,8 @@ pub(in crate::api) enum Lack {
     Parsed(Vec<Unparsed>),
 }
 
-/// Like [`records::check`], and also validates the schema ids by the strategies `wanted` for keys
-/// and values.
+/// Checks a producer's batch as [`records::check`] does, and also the schema id of each key and
+/// value. `strategies` name the subjects for keys and for values; `None` means no validation.
 ///
 /// If `lack` is set on return, the error is not final: the caller must get that data and check
 /// again. An unknown id is finally refused only if the registry's state `is_latest`.
@@ -32,11 +32,12 @@ pub(in crate::api) fn check(
     store: &Store,
     batch: Bytes,
     options: &Options<'_>,
-    wanted: [Option<NameStrategy>; 2],
+    strategies: [Option<NameStrategy>; 2],
     is_latest: bool,
     lack: &mut Option<Lack>,
 ) -> Result<Validated, Rejected> {
     let Some(loaded) = store.whole() else {
+        // This node has not read the registry yet.
         *lack = Some(Lack::Latest);
         let code = ErrorCode::RequestTimedOut;
         return Err(Rejected {
@@ -47,16 +48,18 @@ pub(in crate::api) fn check(
         });
     };
 
-    let validator = |is_key, wanted: Option<NameStrategy>| {
-        let strategy = match wanted? {
+    let [key_strategy, value_strategy] = strategies.map(|strategy| {
+        strategy.map(|strategy| match strategy {
             NameStrategy::Topic => Strategy::Topic,
             NameStrategy::Record => Strategy::Record,
             NameStrategy::TopicRecord => Strategy::TopicRecord,
-        };
-        Some(Validator::new(&loaded.state, options.topic, is_key, strategy))
-    };
-    let mut keys = validator(true, wanted[0]);
-    let mut values = validator(false, wanted[1]);
+        })
+    });
+    let is_key = true;
+    let mut keys =
+        key_strategy.map(|strategy| Validator::new(&loaded.state, options.topic, is_key, strategy));
+    let mut values = value_strategy
+        .map(|strategy| Validator::new(&loaded.state, options.topic, !is_key, strategy));
 
     let mut has_refused = false;
     let mut check_record = |record: &Record<'_>| {
@@ -67,7 +70,8 @@ pub(in crate::api) fn check(
     };
     let checked = records::check_each(batch, options, Some(&mut check_record));
 
-    // Find out whether a refusal is final.
+    // A refusal is not final if a newer state of the registry might know the id, or if a schema
+    // must be parsed first.
     if has_refused {
         let validators = [keys, values].into_iter().flatten();
         let (missed, unparsed): (Vec<_>, Vec<_>) =
@@ -126,6 +130,7 @@ impl Supplier {
         let is_supplied = match lack {
             None => true,
             Some(Lack::Latest) => {
+                // A request catches up once, and again only if the state has been lost since.
                 if self.caught_up.is_none() || (self.has_caught_up() && !store.is_ready()) {
                     self.caught_up = Some(store.catch_up().await);
                 }

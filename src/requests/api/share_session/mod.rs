@@ -206,7 +206,8 @@ impl Shard {
             .fetch_update(Relaxed, Relaxed, |count| (count < sessions_max).then_some(count + 1))
             .map_err(|_| ErrorCode::ShareSessionLimitReached)?;
 
-        let remembered = partitions.iter().map(|id| SessionPartition::new(*id, false)).collect();
+        let is_due = false;
+        let remembered = partitions.iter().map(|id| SessionPartition::new(*id, is_due)).collect();
         let epoch = next_epoch(INITIAL_EPOCH);
         let connection = address(connection);
         self.totals.partitions.fetch_add(partitions.len(), Relaxed);
@@ -218,8 +219,8 @@ impl Shard {
         Ok(Plan { partitions, kind: Kind::First })
     }
 
-    /// Applies the changes of a later request to the member's session, and plans the partitions
-    /// that are awake.
+    /// Applies the changes of a later request to the member's session, and returns the plan of the
+    /// partitions to read. Idle partitions of a large session (`sleepers`) are left out.
     fn continue_session(
         &mut self,
         member: &Member,
@@ -236,6 +237,7 @@ impl Shard {
         let after = session.len();
         let in_other_sessions = self.totals.partitions.load(Relaxed) - before;
         if after > before && in_other_sessions + after > PARTITIONS_MAX {
+            // Shrink the session to its earlier size.
             session.partitions.truncate(before.saturating_sub(session.sleepers.len()));
             return Err(ErrorCode::ShareSessionLimitReached);
         }
@@ -454,6 +456,7 @@ impl Session {
                 included[index] = partition.is_due || outcome != Outcome::Nothing;
             }
 
+            // A partition with an error is also included in the next response, to clear the error.
             partition.is_due = outcome == Outcome::Error;
             partition.idle =
                 if outcome == Outcome::Nothing { partition.idle.saturating_add(1) } else { 0 };
