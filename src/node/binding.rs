@@ -86,6 +86,7 @@ fn open(
         Error::Config(format!("the listener {listener} cannot be protected: {why}"))
     })?;
 
+    // Only a listener with the PROXY protocol believes the load balancers about a client's address.
     let is_proxied = config
         .proxy_protocol_listeners()
         .iter()
@@ -96,11 +97,13 @@ fn open(
         Transport::Tcp | Transport::Offered(_) => bind_host(&listener.host, listener.port, config)
             .and_then(|socket| {
                 let backlog = backlog(config);
+                // A port that the system chooses listens at once. Others wait for their listener.
                 if listener.port == 0 {
                     socket.listen(backlog)?;
                 }
                 Ok(transport::Listener::Tcp(Arc::new(socket.into()), backlog))
             }),
+        // The simulator's network.
         Transport::Memory(host) => host
             .listen(listener.port)
             .map(|listener| transport::Listener::Memory(Arc::new(listener))),

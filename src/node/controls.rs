@@ -57,7 +57,8 @@ impl Controls {
     }
 
     /// Ends all sessions and transactions that this node coordinates. It is for a cluster that
-    /// starts from saved data, whose clients no longer exist.
+    /// starts from saved data, whose clients no longer exist. Returns `Ok(false)` if that is not
+    /// complete yet, and must be tried again.
     pub async fn expire_clients(&self) -> Outcome {
         let groups = &self.0.context.groups;
         let transactions = &self.0.context.transactions;
@@ -74,7 +75,7 @@ impl Controls {
             let Ok(GroupReply::List(listed)) = reply else { return Ok(false) };
             is_done &= listed.error_code == ErrorCode::None.code();
             for group in listed.groups {
-                // A group without members is refused.
+                // A group without members gives an error, and needs nothing more.
                 is_done &= self.expire_group(&group.group_id).await != Ok(false);
             }
         }

@@ -62,6 +62,7 @@ impl Check {
                         );
                     }
                 }
+                // While a broker does not answer, stopped producers stay stopped for a while.
                 Volumes::Unknown if last_low.elapsed() < UNKNOWN_MAX => {}
                 Volumes::Enough | Volumes::Unknown => {
                     if self.quotas.stop_producers(false) {

@@ -77,7 +77,7 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     if parts.config.is_broker() {
         let node_id = parts.config.node_id();
         let image = parts.image.load();
-        let state = parts.standing.borrow().0;
+        let (state, _) = *parts.standing.borrow();
         causes.extend(match state {
             State::PendingControlledShutdown | State::ShuttingDown => {
                 return vec!["the broker is stopping".to_owned()];
@@ -86,6 +86,7 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
                 Some("the broker is registering, or reading the metadata".to_owned())
             }
             State::Running if image.cluster.is_alive(node_id) => {
+                // A running broker is not ready while its own replicas are out of sync.
                 let lacks_key = |id| {
                     parts
                         .table

@@ -188,11 +188,12 @@ async fn start_and_serve(
     recover::order::carry_out(&config, &environment).await?;
     if config.controller_quorum_auto_format_enable() {
         tokio::select! {
-            biased;
-            formatted = joining::format_for_cluster(&config, &environment, first) => formatted?,
-            () = signals.next() => return Ok(()),
-            () = notifier.unformatted() => {}
-        }
+                    biased;
+                    formatted = joining::format_for_cluster(&config, &environment, first) => formatted?,
+                    () = signals.next() => return Ok(()),
+        // Never ends: it only sends keep-alives to the service manager meanwhile.
+                    () = notifier.unformatted() => {}
+                }
     }
 
     let parts = Arc::new(NodeParts::prepare(config, environment)?);
@@ -202,6 +203,7 @@ async fn start_and_serve(
     tracing::info!(version, cluster_id = parts.cluster_id, node_id, %log_dirs, "starting");
     warn_of_factors(&parts.config);
 
+    // Start the supervision tree. `end` tells when its root has ended, and why.
     let (ended, mut end) = oneshot::channel();
     let root = tree::build(&parts).on_end(move |end| drop(ended.send(end))).start();
     task::spawn(refusals::attend(parts.clone()));
@@ -231,7 +233,8 @@ async fn start_and_serve(
         why = directories::lost(&parts) => return give_up(&parts, &root, end, why).await,
     }
 
-    // Serve until a signal comes, or the node cannot go on.
+    // Serve until a signal comes, or the node cannot go on. After a signal the node may wait until
+    // stopping is safe for the cluster.
     let stop = async {
         signals.next().await;
         notifier.stopping();
@@ -272,6 +275,7 @@ async fn shut_down(
     end: oneshot::Receiver<End>,
 ) -> Result<(), Error> {
     tracing::info!("shutting down");
+    // Other nodes that ask are told that this one is leaving.
     *parts.context.stage.lock() = Stage::Leaving;
 
     // The controlled shutdown: the controller moves the broker's leaderships, and then releases it.
@@ -281,16 +285,18 @@ async fn shut_down(
         let mut standing = parts.standing.subscribe();
         let released = standing.wait_for(|(state, _)| *state == State::ShuttingDown);
         is_released = tokio::select! {
-            biased;
-            released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released) => released.is_ok(),
-            () = stopping::leaderless(parts) => false,
-        };
+                    biased;
+                    released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released) => released.is_ok(),
+        // Without an active controller nobody can release the broker.
+                    () = stopping::leaderless(parts) => false,
+                };
         if !is_released {
             tracing::warn!("leaderships could not be handed over in time");
         }
     }
 
-    // Meanwhile, or right after, an active controller hands over its work.
+    // A released broker sends its clients to other brokers. At the same time, an active controller
+    // hands over its work.
     let redirecting = async {
         if is_released {
             redirect_clients(parts).await;

@@ -111,6 +111,7 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
 /// a certificate or a password that it refuses itself.
 async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
     let mut node_listener_refused = false;
+    // The settings that were refused are listed for the operator, anew at each reload.
     let refusals = &parts.features.listeners.refusals;
     refusals.lock().clear();
     let listeners: Vec<_> = parts
@@ -146,6 +147,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
                 );
                 refusals.lock().push((format!("the listener {name}"), why));
             }
+            // The loading task has panicked or was cancelled, so the old settings stay.
             Err(_) => {}
         }
     }
@@ -154,6 +156,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
         return;
     }
 
+    // `rehearsal` tests the new certificate files, before `routes` uses them for other nodes.
     let routes = parts.routes.clone();
     let current = config.clone();
     let renew = move || rehearsal.renew(&current).and_then(|()| routes.renew(&current));
@@ -186,7 +189,8 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
             }
         }
 
-        // The rehearsal must see each change of the files, as the listeners do.
+        // `rehearsal` tests the files before they are used for connections to controllers. It must
+        // see each change of them, as the listeners do.
         let rehearsed = rehearsal.reload();
         // Connections to other nodes are updated together with the listeners, as in `reload_security`.
         if !node_listener_refused {

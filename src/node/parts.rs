@@ -137,6 +137,7 @@ impl NodeParts {
         let routes = Routes::with_security(outbound?, &transport);
         let bound = Arc::new(Mutex::new(bind(&config, listeners, &balancers?, &transport)?));
 
+        // Build the values that handlers and actors share.
         let controller = Handle::default();
         let stored = Stored { cluster_id: &cluster_id, logs: &logs, remote: remote.as_ref() };
         let context =
@@ -146,6 +147,7 @@ impl NodeParts {
         let features =
             Features::prepare(&context, controller, storage, http, &routes, &mut all_threads)?;
 
+        // Start the threads for connections, for long requests and for groups.
         let threads = all_threads.serving(&config);
         all_threads.long(&config, &context.long);
         let group_threads = all_threads.groups(&config);

@@ -73,6 +73,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         }
     });
 
+    // Collect the master keys that cannot be had, and the warnings about tiered storage.
     let wrapped = keys.iter().flat_map(MasterKeys::wrapped);
     let missing_keys = wrapped.filter_map(|key| key.problem_line()).collect();
     let store_warnings = archive.iter().flatten().flat_map(|(_, warnings)| warnings);

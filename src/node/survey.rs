@@ -56,8 +56,10 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(name, 16, &Handle::default(), parts.clone(), |parts, watch| Task::new(run(parts), watch))
 }
 
-/// Asks the peers at intervals and whenever they change, passes their clocks on, and reports once
-/// the node serves.
+/// Asks the peers for their clocks and safety settings, at intervals and whenever the peers change.
+///
+/// The clocks go to `deletions`, so that a wrong clock on this broker does not delete records too
+/// early. Differences are reported to the operator once the node serves.
 async fn run(parts: Arc<NodeParts>) {
     let routes = [&parts.routes.brokers, &parts.routes.controllers];
     let pools = routes.map(|route| pool(&parts.config, route));
@@ -77,6 +79,7 @@ async fn run(parts: Arc<NodeParts>) {
             answers.retain(|id, _| !has_time && peers.contains_key(id));
             answers.extend(fresh);
 
+            // `None` says that there are other clocks, but that they are unknown.
             let clocks = answers.values().flatten().map(|answer| answer.ahead_ms).collect();
             let is_confirmed = peers.is_empty() || !answers.is_empty();
             deletions.compare_with(is_confirmed.then_some(clocks));
@@ -85,6 +88,7 @@ async fn run(parts: Arc<NodeParts>) {
         }
 
         if serves {
+            // A broker that serves has the cluster's current settings, which deletions need.
             deletions.begin();
             report(&parts, &answers);
         }
@@ -128,6 +132,7 @@ fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
         .copied()
         .filter(|id| *id != node_id && !peers.contains_key(id))
         .collect();
+    // Live brokers first; among them the higher ids, and then around to the lower ones.
     brokers.sort_by_key(|id| (!image.cluster.is_alive(*id), *id < node_id, *id));
     let listener = config.inter_broker_listener_name();
     peers.extend(brokers.into_iter().take(BROKERS_MAX).filter_map(|id| {

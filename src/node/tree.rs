@@ -79,7 +79,8 @@ fn added(name: &str, restarts: &'static str, task: &'static str) -> Entry {
 const ROOT: &str = "node";
 const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 
-/// The children of the root supervisor, in start order.
+/// The children of the root supervisor, in start order. Each entry has a name and a description
+/// for the printed tree. The number of a supervisor is the restarts that it accepts per minute.
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
     let mut entries = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
@@ -177,7 +178,9 @@ fn http_listeners(config: &Config) -> Vec<Entry> {
     entries
 }
 
-/// The children of the `broker` supervisor, in start order.
+/// The children of the `broker` supervisor, in start order. The number of a supervisor is the
+/// restarts that it accepts per minute. An `added` entry stands for the children that the manager
+/// beside it starts and stops while the node runs.
 fn broker(_: &Shape<'_>) -> Vec<Entry> {
     vec![
         supervisor("partitions", "", 10, |_| {

@@ -60,6 +60,7 @@ impl Disk {
             // Not `look_whether_full`: it would give the reserve away to whoever is filling the disk.
             (dir.room().is_full(), logs.files().volume(dir.path()), check_inodes(dir.path()))
         };
+        // A simulated node measures no disk. If the measuring fails, the last results stay.
         if super::is_real(parts)
             && let Ok(Ok((is_full, Some(volume), inode_warning))) =
                 timeout(MEASURE_TIMEOUT, dir.device().run(measure)).await

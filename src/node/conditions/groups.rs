@@ -37,6 +37,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
     let mut progress = Progress::default();
     let mut offset_count: u64 = 0;
     while parts.config.is_broker() {
+        // The more offsets there are to check, the longer the pause between two rounds.
         sleep(PAUSE + Duration::from_millis(PAUSE_PER_OFFSET_MS * offset_count)).await;
 
         let mut groups = Vec::new();
@@ -52,6 +53,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
             continue;
         }
 
+        // Ask each partition's leader what is unread after the committed offsets.
         let node = parts.clone();
         let mut by_leader =
             spawn_blocking(move || readings_by_leader(&node, groups)).await.unwrap_or_default();
@@ -59,6 +61,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
             leaders.fill_in_unread(parts, *leader, readings).await;
         }
 
+        // Judge on the blocking pool. `progress` moves there and back, and begins anew if that fails.
         let now = parts.clock.monotonic();
         let judging = spawn_blocking(move || {
             (progress.step(by_leader.into_values().flatten(), now), progress)

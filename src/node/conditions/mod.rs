@@ -98,6 +98,7 @@ fn report_change(parts: &NodeParts, change: &Change) {
     let id = parts.config.node_id();
     let code = problem.code.name();
     let topic = problem.topic.as_ref().map(|(topic, _)| topic.as_str());
+    // Only a condition that has ended has a duration.
     let text = match lasted_ms.map(machine::span) {
         None => format!("node {id} reports: {}", problem.nameless()),
         Some(span) => format!("node {id} no longer reports, after {span}: {}", problem.headline()),

@@ -49,6 +49,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 /// or settings that it has refused.
 fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
     let features = &parts.features;
+    // `outlook` collects the findings about all certificates.
     let mut outlook = Outlook::at(parts.clock.now());
 
     let listeners: Vec<_> = parts
@@ -64,6 +65,7 @@ fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
         }
     }
 
+    // The listeners for HTTP.
     for (user, tls) in [
         ("the console", features.console.as_ref().map(|console| &console.endpoint.tls)),
         ("the schema registry", features.registry.as_ref().map(|registry| &registry.endpoint.tls)),
@@ -74,10 +76,12 @@ fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
         }
     }
 
+    // The certificates that this node uses as a client, and the reloads that it has refused.
     Client::look_ahead(&mut outlook);
     features.listeners.rehearsal.look_ahead(&parts.config.controller_listener_name(), &mut outlook);
     for (user, why) in &*features.listeners.refusals.lock() {
-        outlook.add_refusal(user, why, true);
+        let allows_restart = true;
+        outlook.add_refusal(user, why, allows_restart);
     }
     outlook.problems()
 }

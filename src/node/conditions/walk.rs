@@ -23,8 +23,8 @@ use vltava_runtime::system::system;
 const RESTARTS_MAX: u64 = 3;
 const RESTART_WINDOW_MS: Millis = 15 * 60_000;
 
-/// Runs the checks for ever, and publishes their findings. Each partition adds 2 ms to the pause
-/// between two runs.
+/// Checks for ever the node's present problems, its limits, transactions, the healer, and restarts
+/// of actors, and publishes the findings. Each partition adds 2 ms to the pause between two runs.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     // The time of each run within the window, and the total number of restarts at that time.
     let mut restart_counts = VecDeque::from([(parts.clock.monotonic(), 0_u64)]);
@@ -41,6 +41,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
         });
         let Ok((mut warnings, restarts)) = walking.await else { continue };
 
+        // Warn if there were too many restarts since the oldest run within the window.
         let now = parts.clock.monotonic();
         restart_counts.retain(|(time, _)| now - time < RESTART_WINDOW_MS);
         if restart_counts.front().is_some_and(|(_, before)| restarts > before + RESTARTS_MAX) {

@@ -219,6 +219,7 @@ impl Request {
                     first_formatted.get_or_insert(directory);
                 }
                 Ok(None) => {
+                    // Kafka may have read this name as another path, and have its data there.
                     if let Some(advice) = misread::advice(files, directory) {
                         return Err(Failure::Terse(advice));
                     }
@@ -280,6 +281,7 @@ impl Request {
         let voters = if is_metadata { self.initial_voters.as_deref() } else { None };
         let own_voter =
             voters.and_then(|voters| voters.iter().find(|voter| voter.id == self.node_id));
+        // Kafka's words for the kind of directory. "Dynamic" means a dynamic quorum (KIP-853).
         let what = match (is_metadata, voters, own_voter) {
             (false, ..) => "data directory",
             (true, None, _) => "metadata directory",
@@ -298,6 +300,7 @@ impl Request {
             snapshot::write(files, &log, SnapshotId::BOOTSTRAP, snapshot)?;
         }
 
+        // A first voter must get the directory id under which the other voters know it.
         let given_id = match own_voter {
             Some(voter) => Some(voter.directory_id),
             None if is_metadata => self.directory_id,

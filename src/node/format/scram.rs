@@ -69,6 +69,7 @@ fn credential(
         .map(|text| decode("saltedPassword", &text))
         .transpose()?;
 
+    // A password wins over a salted one. The messages of Kafka's tool are kept where it has one.
     let (salt, salted) = match (password, salted, salt) {
         (Some(password), _, _) if password.is_empty() => {
             return Err(Failure::new("Empty key"));

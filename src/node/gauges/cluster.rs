@@ -173,6 +173,7 @@ pub(super) fn topics(local: &LocalReplicas<'_>, image: &Image, reporter: Reporte
         );
     }
 
+    // The series of whole topics, each reported by only one node.
     let partition_counts = image
         .topics
         .iter()
@@ -181,6 +182,7 @@ pub(super) fn topics(local: &LocalReplicas<'_>, image: &Image, reporter: Reporte
     let samples = samples_by("topic", partition_counts);
     let mut families = vec![Family::gauges("kafka_topic_partitions", "Partitions.", samples)];
 
+    // One node reports for the whole cluster what has no leader to report it.
     if reporter.reports_leaderless {
         let brokers = image.cluster.alive_brokers().count() as f64;
         families.push(Family::gauge("kafka_brokers", "Brokers that serve.", brokers));

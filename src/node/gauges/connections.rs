@@ -28,20 +28,10 @@ struct Listener {
 }
 
 impl Rates {
-    /// All series of this module. It also advances the rates to the present.
+    /// Returns the series of connections, certificates, response memory and fetch sessions. It also
+    /// advances the rates of accepted and closed connections to the present.
     pub(super) fn families(&self, parts: &NodeParts) -> Vec<Family> {
         let listeners = self.read_listeners(parts, parts.clock.monotonic());
-        let sockets = |name: &str, help, is_counter, value: fn(&Listener) -> f64| {
-            let samples = listeners.iter().map(|listener| Sample {
-                labels: vec![
-                    ("listener", listener.name.clone()),
-                    ("networkProcessor", "0".to_owned()),
-                ],
-                value: value(listener),
-            });
-            let name = format!("kafka_server_socket_server_metrics_{name}");
-            Family { name, help, is_counter, samples: samples.collect() }
-        };
         let pauses = listeners
             .iter()
             .map(|listener| Sample::of("listener", &listener.name, listener.paused_ns as f64));
@@ -50,24 +40,33 @@ impl Rates {
         });
 
         let mut families = vec![
-            sockets("connection_count", "Open connections.", false, |listener| {
+            socket_gauge(&listeners, "connection_count", "Open connections.", |listener| {
                 listener.count as f64
             }),
-            sockets("connection_creation_total", "Connections accepted.", true, |listener| {
-                listener.accepted as f64
-            }),
-            sockets("connection_close_total", "Connections closed.", true, |listener| {
-                listener.accepted.saturating_sub(listener.count as u64) as f64
-            }),
-            sockets(
+            socket_counter(
+                &listeners,
+                "connection_creation_total",
+                "Connections accepted.",
+                |listener| listener.accepted as f64,
+            ),
+            socket_counter(
+                &listeners,
+                "connection_close_total",
+                "Connections closed.",
+                |listener| listener.accepted.saturating_sub(listener.count as u64) as f64,
+            ),
+            socket_gauge(
+                &listeners,
                 "connection_creation_rate",
                 "Connections accepted per second.",
-                false,
                 |listener| listener.accepted_per_second,
             ),
-            sockets("connection_close_rate", "Connections closed per second.", false, |listener| {
-                listener.closed_per_second
-            }),
+            socket_gauge(
+                &listeners,
+                "connection_close_rate",
+                "Connections closed per second.",
+                |listener| listener.closed_per_second,
+            ),
             Family::counters(
                 "kafka_network_acceptor_acceptorblockedpercent",
                 "How long a limit has kept a listener from accepting connections, in ns.",
@@ -187,4 +186,30 @@ fn response_memory(parts: &NodeParts) -> [Family; 3] {
             long.without_room() as f64,
         ),
     ]
+}
+
+/// A gauge of Kafka's socket server, with a sample for each listener. Dashboards expect the label
+/// of a network thread, so all connections are reported under thread 0.
+fn socket_gauge(
+    listeners: &[Listener],
+    name: &str,
+    help: &'static str,
+    value: fn(&Listener) -> f64,
+) -> Family {
+    let samples = listeners.iter().map(|listener| Sample {
+        labels: vec![("listener", listener.name.clone()), ("networkProcessor", "0".to_owned())],
+        value: value(listener),
+    });
+    let name = format!("kafka_server_socket_server_metrics_{name}");
+    Family { name, help, is_counter: false, samples: samples.collect() }
+}
+
+/// A counter of Kafka's socket server, with the same labels as [`socket_gauge`].
+fn socket_counter(
+    listeners: &[Listener],
+    name: &str,
+    help: &'static str,
+    value: fn(&Listener) -> f64,
+) -> Family {
+    Family { is_counter: true, ..socket_gauge(listeners, name, help, value) }
 }

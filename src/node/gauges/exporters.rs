@@ -57,9 +57,11 @@ pub(super) fn topics(
     let mut kminion_topics = Table::new(KMINION_TOPICS);
     let mut lag_exporter = Table::new(LAG_EXPORTER);
     let mut burrow = Table::new(BURROW);
+    // The cluster's label, as a prefix for the labels of each partition.
     let lag_exporter_cluster = labels(&[("cluster_name", &parts.cluster_id)]) + ",";
     let burrow_cluster = labels(&[("cluster", &parts.cluster_id)]) + ",";
 
+    // A topic's size counts all local replicas, and its offsets only the partitions led here.
     let mut topics: Vec<(&str, TopicSums)> = Vec::new();
     for ScrapedReplica { listed, replica, view, size, end } in &local.replicas {
         let topic = &*replica.name.topic;

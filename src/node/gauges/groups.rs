@@ -185,7 +185,8 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
         Self { cluster, lag_of, tables }
     }
 
-    /// Adds the rows of `group` to all tables.
+    /// Adds the offsets and lags of `group` to the tables: by partition, summed by topic, and the
+    /// greatest lag of all. The same numbers go out under the labels of several exporters.
     fn add(&mut self, group: &Group) {
         let cluster = &self.cluster;
         let id = &group.surveyed.group_id;
@@ -196,6 +197,7 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
         let mut sums: BTreeMap<Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
         let mut max_records = None::<f64>;
         let mut max_seconds = None::<f64>;
+        // A group is incomplete if its share positions, or the end of a partition, are unknown.
         let mut is_incomplete = group.shared.is_none();
         for position in group.positions() {
             let lag = (self.lag_of)(&position);

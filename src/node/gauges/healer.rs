@@ -1,4 +1,5 @@
-//! Series of the healer, which rebalances replicas automatically. They are 0 on inactive controllers.
+//! Series of the healer: the part of the active controller that moves replicas by itself, to repair
+//! and balance the cluster. They are 0 on inactive controllers.
 
 use crate::parts::NodeParts;
 use vltava_metrics::Family;

@@ -7,7 +7,8 @@ use crate::parts::NodeParts;
 use vltava_log::kept::Kind;
 use vltava_metrics::{Family, Sample};
 
-/// The series of this module. Only brokers have them.
+/// The series of lost journal files, of replicas that differ, of compaction that waits for a
+/// replica, and of records that are saved outside of the logs. Only brokers have them.
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     if !parts.config.is_broker() {
         return Vec::new();

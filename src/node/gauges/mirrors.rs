@@ -1,4 +1,5 @@
-//! Series of cluster mirrors. The leader of a mirrored partition reports it.
+//! Series of cluster mirrors, which copy topics from another cluster over a link. The leader of a
+//! mirrored partition reports it.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +44,7 @@ pub(super) fn page(context: &Context) -> Page {
         let phase = mirrored.mirror.phase;
         for status in mirrored.partitions.iter().filter(|status| status.leader.is_some()) {
             *states.entry((link.clone(), status.state(phase).name())).or_default() += 1;
+            // A stopped mirror copies nothing, so it has no lag.
             if phase == Phase::Stopped {
                 continue;
             }
@@ -58,6 +60,7 @@ pub(super) fn page(context: &Context) -> Page {
         }
     }
 
+    // A link's sync rounds have several parts, whose failures are counted separately.
     let failures = Mirrors::of(context).sync_failures();
     let mut sync_failures = Table::of_counters(SYNC_FAILURES);
     for (link, part, count) in &failures {

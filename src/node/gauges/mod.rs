@@ -58,6 +58,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
         parts.features.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
     }));
 
+    // These three collectors keep state from one scrape to the next.
     let replica_list = Mutex::default();
     let connections = connections::Rates::default();
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
@@ -158,8 +159,11 @@ fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let share_state = parts.context.share_coordinator.shards.metrics().clone();
     let clock = parts.clock.clone();
     let table = parts.table.clone();
+
+    // The counters of all three coordinators.
     metrics.on_scrape(move || {
         let now = clock.monotonic();
+        // Only the leader of a partition of the share state reports how far that is pruned.
         share_state.keep_pruned(|name| table.find(name).is_some_and(|replica| replica.leads()));
         let mut families = groups.families("group_coordinator_metrics", now);
         families.extend(transactions.families("transaction_coordinator_metrics", now));
@@ -167,6 +171,7 @@ fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
         families
     });
 
+    // The counts of transactions. A shard that does not answer is left out.
     let shards = parts.context.transactions.clone();
     metrics.on_scrape_ask(move || {
         let shards = shards.clone();
@@ -183,6 +188,8 @@ fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
         })
     });
 
+    // The groups and their lags. The metrics belong to the node's parts, so the collector holds the
+    // parts weakly, to avoid a cycle.
     let shards = parts.context.groups.clone();
     let lags = lags::Lags::new(parts);
     let parts = Arc::downgrade(parts);

@@ -67,6 +67,7 @@ fn disks(logs: &LogManager) -> Vec<Family> {
         let device = dir.device();
         let Waits { read, write, long } = device.waits();
         hung.push(labelled("log_dir", dir.path(), super::flag(device.health() != Health::Healthy)));
+        // The age of the oldest waiting call, of any kind.
         waits.push(labelled("log_dir", dir.path(), read.max(write).max(long).as_secs_f64()));
         offline.push(labelled("logDirectory", dir.path(), super::flag(dir.is_offline())));
 

@@ -59,6 +59,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         );
     }
 
+    // The role is a label, whose name also differs between the two prefixes.
     for (name, label) in [
         ("kafka_server_raft_metrics_current_state_info", "state"),
         ("kafka_server_raftmetrics_current_state", "current_state"),

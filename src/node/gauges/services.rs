@@ -17,6 +17,7 @@ pub(super) fn families() -> Vec<Family> {
         Family::gauges(
             "vltava_service_up",
             "0 if another service that the node needs is away or busy, or refuses the node, else 1.",
+            // The states are ordered from good to bad.
             samples(|report| (report.state < State::Unavailable).into()),
         ),
         Family::gauges(

@@ -12,6 +12,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     }
 
     let image = parts.image.load();
+    // One sample for each table for which `value` has a number.
     let samples = |value: &dyn Fn(&Writing) -> Option<i64>| {
         Vec::from_iter(writers.iter().filter_map(|(id, writer)| {
             Some(Sample::of("topic", &**image.topics.name(*id)?, value(writer)? as f64))
@@ -36,6 +37,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
                 Some((writer.failure.is_some() || !writer.damaged.is_empty()).into())
             }),
         ),
+        // The totals are reported only once the writer knows its lag.
         Family::counters(
             "vltava_table_rejected_records_total",
             "Records that fit no columns, and are in the table as bytes, since the table began.",

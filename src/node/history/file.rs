@@ -186,7 +186,8 @@ fn verified_text(line: &[u8]) -> Option<&str> {
     (u32::from_str_radix(sum, 16) == Ok(checksum(text.as_bytes()))).then_some(text)
 }
 
-/// Adds the events of a file to `history`, unless it is that of another cluster.
+/// Adds the events of a file to `history`, unless it is that of another cluster. Returns how the
+/// process that wrote the file has ended.
 fn parse(bytes: &[u8], history: &History) -> Ending {
     // A power failure may leave the last line without its end.
     let mut texts = bytes
@@ -194,6 +195,7 @@ fn parse(bytes: &[u8], history: &History) -> Ending {
         .filter(|line| line.ends_with(b"\n"))
         .map(verified_text);
 
+    // The first line is a header, with the cluster and how far events were dropped.
     let Some(header) = texts.next() else { return Ending::Unclean };
     let header = header.and_then(|text| decode::<Exchange>(text).ok());
     match &header {

@@ -133,7 +133,8 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
     loop {
         audit_changes(parts);
         history.encrypts_groups.store(may_encrypt_groups(parts), Relaxed);
-        history.collect(false);
+        let includes_incomplete = false;
+        history.collect(includes_incomplete);
         ticks.send_replace(());
 
         let request_count = *refresh_requests.borrow_and_update();
@@ -147,6 +148,7 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
             ask_at = Instant::now() + ask_interval;
         }
 
+        // Wait for the next tick, or for an earlier request to refresh.
         let _ = timeout(TICK, refresh_requests.changed()).await;
     }
 }
@@ -191,6 +193,7 @@ impl Link<'_> {
     ///
     /// Returns `false` if there is no active controller, or if it keeps no history.
     async fn compare(&mut self, leader: Option<NodeId>) -> Result<bool, ClientError> {
+        // This node is the active controller itself.
         if leader == Some(self.parts.config.node_id()) {
             self.set_without_history(None);
             return Ok(true);
@@ -198,6 +201,8 @@ impl Link<'_> {
         let Some((host, port)) = self.parts.quorum.leader_address() else { return Ok(false) };
         let connection = self.connections.connection(&host_port(&host, port)).await?;
 
+        // The first message has only the version of this history, which is enough if nothing has
+        // changed. Later ones have its `stock`, a summary of its events, and what the other lacks.
         let mut ours = self.history.greeting();
         let mut their_previous = Exchange::default();
         loop {
@@ -207,11 +212,13 @@ impl Link<'_> {
                 return Ok(false);
             };
             self.set_without_history(None);
+            // Neither history has changed since they were last found equal.
             if self.equal == Some([ours.version, theirs.version]) {
                 return Ok(true);
             }
 
             let our_next = self.history.offer(&theirs);
+            // The histories are equal once a whole round with stocks has brought nothing new.
             if ours.stock.is_some()
                 && has_nothing_new(&our_next, &ours)
                 && has_nothing_new(&theirs, &their_previous)

@@ -61,14 +61,15 @@ impl Answering {
         let clock = &environment.clock;
 
         // Requests need a context, which gets an empty log directory in memory.
-        let nowhere = [PathBuf::from("/empty")];
-        let logs = LogManager::open(Arc::new(MemoryFiles::new()), &nowhere, Limits::default())?;
+        let empty_dirs = [PathBuf::from("/empty")];
+        let logs = LogManager::open(Arc::new(MemoryFiles::new()), &empty_dirs, Limits::default())?;
         let stored = Stored { cluster_id: "", logs: &Arc::new(logs), remote: None };
         let policy = Policy::of(&config, clock).map_err(Error::Config)?;
         let context =
             wiring::context::build(&config, stored, &Handle::default(), clock, routes, policy);
         *context.stage.lock() = stage;
 
+        // Start an actor for each controller listener. All of them run on this thread.
         let mut root = Supervisor::new("node", Intensity::per_minute(30), clock.clone());
         let limits = ConnectionLimits::new(connection_bounds(&config));
         for listener in config.controller_listeners() {
@@ -84,12 +85,13 @@ impl Answering {
                 limits: limits.clone(),
                 request_bytes_max: REQUEST_BYTES_MAX,
                 idle_max: IDLE_MAX,
-                admission: watch::channel(Admission::Serve).1,
+                admission: watch::Sender::new(Admission::Serve).subscribe(),
             };
             let actor = child(&listener.name, 16, &Handle::default(), spec, ListenerActor::new);
             root = root.child(actor.stop_within(Duration::from_secs(1)));
         }
 
+        // The health checks say that the node works, but is not ready, and why.
         let metrics = bind_metrics(&config)?;
         if let Some(socket) = metrics.clone() {
             let checks = Checks {

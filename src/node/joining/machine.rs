@@ -1,5 +1,5 @@
-//! Decides the next step of a node with an empty disk, from the answers of all first controllers.
-//! Pure.
+//! Decides the next step of a node with an empty disk: to begin a cluster, to join one, or to wait.
+//! It asks the "first controllers", those in `controller.quorum.bootstrap.servers`, in rounds. Pure.
 //!
 //! # Why there is never a second cluster
 //!
@@ -107,6 +107,7 @@ impl Machine {
             .filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)))
             .filter(|(_, answer)| !answer.cluster_id.is_empty())
             .collect();
+        // A cluster is disputed if it has no topics, while another node has earlier metadata for it.
         let is_disputed = members.iter().any(|(_, answer)| answer.report.is_disputed);
 
         let mut obstacle = None;
@@ -117,14 +118,17 @@ impl Machine {
                 voter.id == self.me.node_id && voter.directory_id == self.me.directory_id
             });
 
-            // An address may lead to a node of another cluster, whose controllers have other
-            // addresses.
+            // An address may lead to a node of another cluster by mistake. So the cluster is trusted
+            // only if the operator has given its id, if a majority of the addresses is in it, or
+            // if nobody disagrees and its controllers have one of these addresses.
             let agreeing = members.iter().filter(|(_, other)| other.cluster_id == *id).count();
             let all_agree = agreeing == members.len();
             let is_trusted = self.expected.is_some()
                 || agreeing > round.len() / 2
                 || (all_agree && has_listed_address(round, answer, &voters));
 
+            // Join, or else find the obstacle. One of the first voters joins without waiting for a
+            // leader, because the election may need its vote.
             let why = if let Some(expected) = &self.expected
                 && expected != id
             {
@@ -183,10 +187,12 @@ impl Machine {
             });
         }
 
+        // The founder is the first of the addresses. This node is it if it has the same directory id.
         let founder_directory = voters.first().map_or(Uuid::ZERO, |voter| voter.directory_id);
         if founder_directory != self.me.directory_id {
             return Step::Wait(format!("{} has not begun the cluster yet", self.me.founder));
         }
+        // An address that several nodes share could lead each to itself, and begin a cluster on each.
         if voters.len() == 1 && !self.may_be_alone {
             return Step::Wait(format!(
                 "the only first controller is {}, and this one advertises another address",

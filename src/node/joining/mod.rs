@@ -55,7 +55,7 @@ pub struct FirstStart {
 }
 
 /// Formats the node's directories that are empty. If all are empty, it first waits until it knows
-/// the cluster.
+/// the cluster. `first` has what the operator has given for the first start.
 ///
 /// # Errors
 /// A directory or a port cannot be used, or a directory belongs to another node or cluster.
@@ -75,6 +75,7 @@ pub async fn format_for_cluster(
     };
     check_unused(files, config)?;
 
+    // The cluster's id is filled in below.
     let mut request = Request::new(config, "", environment.clock.now());
     request.ignore_formatted = true;
     // The lock of the metadata directory is held until that is formatted.
@@ -95,6 +96,7 @@ pub async fn format_for_cluster(
         };
         _lock = Some(lock);
 
+        // Store this node's directory id before others learn it: the founder may make it a voter.
         let founder = controllers.first().map(address_text).unwrap_or_default();
         let identity = store_identity(files, config, founder)?;
         request.directory_id = Some(identity.directory_id);
@@ -108,7 +110,8 @@ pub async fn format_for_cluster(
     request
         .run(files, &mut std::io::sink())
         .map_err(|failure| Error::Config(failure.to_string()))?;
-    // If the file stays, it is never read again, and the next start removes it.
+    // The stored directory id is no longer needed. If its file cannot be removed, it is never read
+    // again, and the next start removes it.
     let _ = files.remove(&dir.join(PROMISE_FILE));
     Ok(())
 }
@@ -200,6 +203,7 @@ async fn find_cluster(
         let step = machine.step(&ask_members(&pool, ListenerKind::Controller, asked).await);
         answering.set_stage(machine.stage());
         match step {
+            // The machine wants a second round at once, before the disk is formatted.
             Step::Confirm => {}
             Step::Wait(why) => {
                 if Instant::now() >= log_at {

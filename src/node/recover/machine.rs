@@ -181,6 +181,7 @@ pub(super) fn recovered_image(
         delta.replay(&record)?;
     }
 
+    // Jump to an offset and an epoch that the lost quorum cannot have reached.
     let mut end_offset = lane.unused(&copies, NUMBERS, |copy| copy.end.offset);
     let mut epoch = lane.unused(&copies, EPOCHS, |copy| copy.end.epoch.into());
     if own.is_none() && highest_named.offset != 0 {
@@ -190,6 +191,7 @@ pub(super) fn recovered_image(
     }
     let epoch = to_epoch(epoch)?;
 
+    // Producer ids jump in the same way.
     let (mut image, _) =
         delta.apply(Provenance { offset: end_offset - 1, epoch, ..source.image.provenance });
     image.next_producer_id = lane.unused(&copies, NUMBERS, |copy| copy.image.next_producer_id);

@@ -88,6 +88,7 @@ impl Plan {
             );
         }
 
+        // Choose the newest of the surviving copies of the metadata: by default this node's own.
         let own_dir = [config.metadata_log_dir()];
         let from = if request.from.is_empty() { &own_dir } else { &request.from[..] };
         let survivors =
@@ -102,6 +103,8 @@ impl Plan {
             Err(Error::Corrupt(_)) => None,
             read => read?,
         };
+        // `is_repeated`: this recovery has already run here. `abandons`: this node has followed a
+        // history that the recovery gives up.
         let is_repeated = own_copy.as_ref().is_some_and(|own| own.is_made_from(&source.copy));
         let mut abandons = false;
         if let Some(own_copy) = &own_copy
@@ -116,6 +119,8 @@ impl Plan {
             abandons = loss.is_some() || own_copy.conflict(&source.copy).is_some();
         }
 
+        // Offsets, epochs and ids jump beyond all that the lost quorum may have handed out. The
+        // lane is the range in which they land, so that two separate recoveries do not collide.
         let highest_named = replacing::highest_named(files, &dir)?;
         let voters = choose_voters(files, config, request)?;
         let lane = choose_lane(config, voters.as_deref(), &source.copy);
@@ -127,7 +132,8 @@ impl Plan {
         let time = image.provenance.timestamp;
         let contents = Contents {
             last_contained_log_timestamp: time,
-            kraft_version: i16::from(voters.is_some()),
+            // Version 1 is a dynamic quorum, whose voters are in the log (KIP-853).
+            kraft_version: if voters.is_some() { 1 } else { 0 },
             voters: voters.as_ref().map(|voters| format::voters::record(voters, &listener)),
         };
         let snapshot = snapshot::encode(&image, &contents, time)?;
@@ -160,6 +166,7 @@ impl Plan {
     /// The plan as a text for the operator.
     fn describe(&self, config: &Config) -> String {
         let name = |id, host: &str, port| format!("{id}@{}", host_port(host, port));
+        // The voters are either in the settings or in the plan, so one of these lists is empty.
         let fixed = config
             .controller_quorum_voters()
             .iter()
@@ -241,6 +248,7 @@ fn choose_voters(
     request: &Request,
 ) -> Result<Option<Vec<InitialVoter>>, Error> {
     let is_dynamic = config.controller_quorum_voters().is_empty();
+    // A dynamic quorum needs exactly one of the two options, and a static one neither.
     let voters = match (is_dynamic, request.standalone, &request.initial_controllers) {
         (false, false, None) => return Ok(None),
         (false, ..) => {
@@ -295,6 +303,7 @@ impl Checked {
         request: &Request,
     ) -> Result<Self, Error> {
         let files = &*environment.files;
+        // With `--rejoin`, the node only drops its own metadata, and needs no plan.
         if request.rejoin {
             let (cluster_id, warning) = probe::find_leader(config, environment).await?;
             replacing::check_identity(files, config, &cluster_id, request.replace)?;
@@ -304,6 +313,7 @@ impl Checked {
             return Ok(Self { text, cluster_id, plan: None });
         }
 
+        // Otherwise plan a new quorum, make sure that the old one is gone, and warn of absent nodes.
         let plan = Plan::new(files, config, request)?;
         let silent = probe::check_gone(config, environment, &plan.source).await?;
         let mut text = plan.describe(config);

@@ -197,6 +197,7 @@ pub(super) async fn find_leader(
         );
     }
 
+    // Two leaders whose voters have no node in common belong to separate quorums.
     let warning = if with_leader
         .iter()
         .any(|other| are_apart(&first.report.voters, &other.report.voters))

@@ -137,6 +137,7 @@ pub(super) fn save(files: &dyn Files, config: &Config) -> Result<Option<PathBuf>
         return Ok(None);
     }
 
+    // Copy into a temporary folder, after removing what an interrupted attempt has left of it.
     let unfinished = dir.join("replacing");
     let failed = || Error::io(unfinished.display());
     remove_folder(files, &unfinished).map_err(failed())?;
@@ -148,6 +149,7 @@ pub(super) fn save(files: &dyn Files, config: &Config) -> Result<Option<PathBuf>
         properties.write(files, &unfinished)?;
     }
 
+    // Make the folder durable, and rename it with the next free number.
     let last_number = files
         .list(&dir)
         .map_err(failed())?

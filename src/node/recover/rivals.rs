@@ -37,7 +37,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
 }
 
 /// Searches for rivals again and again while this node is the active controller, and reports them
-/// to the log and to the quorum.
+/// to the log and to the quorum. A rival is a controller in a second quorum of the same cluster.
 async fn run(parts: Arc<NodeParts>) {
     let pool = pool(&parts.config, &parts.routes.controllers);
     let mut earlier_suspects = BTreeSet::new();

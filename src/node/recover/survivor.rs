@@ -30,8 +30,8 @@ impl Survivor {
     pub fn read(files: &dyn Files, path: &Path) -> Result<Self, Error> {
         let name = format!("{METADATA_TOPIC}-0");
         let shown = path.display();
-        let is_outer = files.list(&path.join(&name)).is_ok();
-        let dir = if is_outer { path.join(&name) } else { path.to_owned() };
+        let contains_log_dir = files.list(&path.join(&name)).is_ok();
+        let dir = if contains_log_dir { path.join(&name) } else { path.to_owned() };
         let copy = match MetadataCopy::read(files, &dir) {
             Err(Error::Corrupt(why)) => {
                 return Err(Error::Corrupt(format!(

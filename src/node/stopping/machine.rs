@@ -126,8 +126,8 @@ impl Machine {
         step
     }
 
-    /// Describes the harm of stopping this node, if the claims of the nodes with ids up to
-    /// `last_claim` succeed too. Returns `None` if stopping is safe.
+    /// Describes the harm of stopping this node, if the nodes with ids up to `last_claim` that have
+    /// announced ("claimed") their own stop go down too. Returns `None` if stopping is safe.
     fn obstacle(&self, survey: &Survey, last_claim: NodeId) -> Option<String> {
         // If all nodes of a role are told to stop, nobody means to keep them available.
         let cluster_may_be_stopping = self.others_are_stopping || survey.caught_up.is_none();
@@ -136,6 +136,7 @@ impl Machine {
         let voters = if protects_quorum { survey.voters.as_ref() } else { None };
         let partitions = if protects_partitions { &survey.partitions[..] } else { &[] };
 
+        // Without a leader of the quorum, it is unknown which voters have caught up.
         let Some(caught_up) = &survey.caught_up else {
             let is_needed = voters.is_some() || !partitions.is_empty();
             return is_needed.then(|| "there is no active controller".to_owned());

@@ -43,8 +43,10 @@ pub(super) async fn await_safety(parts: &NodeParts) {
     }
 }
 
-/// Surveys the cluster until the [`Machine`] allows this node to stop. Meanwhile it shows other
-/// nodes whether this one waits, or claims its stop.
+/// Surveys the cluster until the [`Machine`] allows this node to stop.
+///
+/// Meanwhile its stage shows other nodes whether it waits or "claims" its stop: it announces the
+/// stop, and surveys once more, so that nodes that get a signal together do not all stop at once.
 async fn await_turn(parts: &NodeParts) {
     let controllers = pool(&parts.config, &parts.routes.controllers);
     let brokers = pool(&parts.config, &parts.routes.brokers);
@@ -178,6 +180,7 @@ async fn caught_up_voters(parts: &NodeParts, controllers: &Pool) -> Option<BTree
         return None;
     }
 
+    // Only the wait matters. Its result would hold a lock on the channel, and is dropped at once.
     let mut published_offset = parts.context.shown.subscribe();
     drop(
         timeout(METADATA_MAX, published_offset.wait_for(|last| *last >= committed - 1))

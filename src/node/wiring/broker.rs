@@ -49,7 +49,8 @@ pub(crate) fn in_sync(parts: &Arc<NodeParts>, name: &str) -> Child {
     child(name, 65_536, &parts.context.in_sync, spec, InSync::new)
 }
 
-/// The actor that registers the broker and sends its heartbeats.
+/// Builds the actor that registers the broker and sends its heartbeats. What can change while the
+/// broker runs, such as its listeners and its failed directories, is passed as a function.
 pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
     let config = &parts.config;
     let spec = LifecycleSpec {

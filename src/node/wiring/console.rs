@@ -56,13 +56,16 @@ impl Console {
     }
 }
 
-/// The listener of `console.listener`.
+/// Builds the actor of `console.listener`, which serves the web console. Its `gate` decides who may
+/// log in.
 pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     let Console { endpoint, gate } = parts
         .features
         .console
         .as_ref()
         .expect("the tree has this child only if the listener is bound");
+
+    // The names under which a browser may address the console.
     let own_host = parts.config.console_listener().map(|(host, _)| host.to_owned());
     let host_names = parts
         .config
@@ -75,6 +78,7 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     let users_of = gate.needs_login().then_some(&*gate.listener);
     let spec = endpoint.spec(parts, users_of, host_names);
 
+    // Each start of the actor gets its own clones.
     let gate = gate.clone();
     let status = parts.status.clone();
     let route = parts.routes.brokers.clone();

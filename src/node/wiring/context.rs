@@ -65,6 +65,7 @@ pub(crate) fn build(
 
     // The parts of share groups create topics through the context that holds them.
     Arc::new_cyclic(|context| {
+        // Each call makes a separate pool of connections to the other brokers.
         let peers = || connections::to_brokers(&current, &image, routes);
         let share_persister = share::persister(node_id, &image, &share_coordinator, context, peers);
         let services = Services { config: &current, image: &image, clock, metrics: &metrics };

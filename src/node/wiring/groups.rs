@@ -19,6 +19,8 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let metrics = parts.context.metrics.groups.clone();
     let member_count = MemberCount::default();
     let events = parts.context.history.recorder.clone();
+
+    // Offsets that a group loses are saved in a note, so that `vltava undo` can restore them.
     let write_note = notes::writer(parts, OFFSETS_TOPIC);
     let keep: Keep = Arc::new(move |group, lost| write_note(group, Cause::Offsets(lost)));
 

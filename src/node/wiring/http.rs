@@ -43,13 +43,8 @@ impl Endpoint {
             let name = name.to_owned();
             Arc::new(move || {
                 let listeners = bound.lock();
-                Some(
-                    listeners
-                        .iter()
-                        .find(|bound| bound.listener.name == name)?
-                        .security
-                        .load_full(),
-                )
+                let listener = listeners.iter().find(|bound| bound.listener.name == name)?;
+                Some(listener.security.load_full())
             })
         });
         HttpListenerSpec {

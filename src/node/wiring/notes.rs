@@ -1,5 +1,7 @@
-//! Writes notes to the disk, one at a time, in which coordinators keep what `vltava undo` needs to
-//! restore.
+//! Writes the coordinators' notes for `vltava undo` to the disk, one at a time.
+//!
+//! `vltava undo` restores what was deleted. A note is a small file in which a coordinator saves
+//! what that needs, such as the offsets of a group in a deleted topic.
 
 use std::sync::{Arc, Weak};
 
@@ -38,6 +40,8 @@ pub(super) fn writer(
             return Weak::new();
         }
 
+        // The note is stored beside the log of the key's partition. If it cannot be queued, the time
+        // is recorded, so that `vltava undo` knows that a note is missing.
         let partitions =
             image.load().topics.by_name(topic).map_or(1, |topic| topic.partitions.len());
         let replica = table.find(&TopicPartition::new(topic, partition_for(key, partitions)));
@@ -49,6 +53,7 @@ pub(super) fn writer(
             return Weak::new();
         };
 
+        // The caller's weak reference ends when the task below drops `pending`.
         let pending = Arc::new(());
         let is_pending = Arc::downgrade(&pending);
         let guards = (pending, place_in_queue, table.keeping());
@@ -60,9 +65,9 @@ pub(super) fn writer(
             // All of these are held until the note is written.
             let _guards = (guards, turn.acquire().await);
             let device = replica.device().clone();
-            let missing = table.notes_from();
+            let complete_from = table.notes_from();
             let written = device
-                .run(move || keep_note(&logs, &replica, cause, now, missing))
+                .run(move || keep_note(&logs, &replica, cause, now, complete_from))
                 .await
                 .unwrap_or_else(|code| Err(std::io::Error::other(code.name())));
             if let Err(error) = written {

@@ -21,16 +21,19 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     let config = &parts.config;
     parts.quorum.connect_by(config.controller_listener_name());
 
+    // A static quorum has its voters in the settings, and a dynamic one in its log (KIP-853).
     let voters = config.controller_quorum_voters();
     let fixed_voters = (!voters.is_empty()).then(|| {
         let listener = config.controller_listener_name();
         let voters = voters.iter().map(|voter| (voter.id, voter.host.as_str(), voter.port));
         vltava_raft::voters::VoterSet::fixed(&listener, voters)
     });
+
     // Snapshot backups go inside the metadata partition's directory: Kafka would not start with one beside it.
     let metadata_dir = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     let backup =
         vltava_metadata::store::SnapshotBackup::new(&config.metadata_log_dir().join(metadata_dir));
+    // Each call makes a separate pool of connections to the controllers.
     let links = || {
         counted_pool(config, &parts.routes.controllers, Some(parts.features.quorum.traffic.clone()))
     };

@@ -65,7 +65,8 @@ impl Ledger {
     }
 
     /// Takes the complete list of the present problems, and returns the conditions that begin or
-    /// end.
+    /// end. A condition is a problem that is reported once when it begins ("is raised"), and once
+    /// when it has been absent for a quiet time.
     pub(crate) fn step(&mut self, problems: Vec<Problem>, now: Millis) -> Vec<Change> {
         self.ended.retain(|_, (ended_at, _)| now - *ended_at < HOUR_MS);
         // Every open problem counts as absent, unless it is found again below.
@@ -75,6 +76,7 @@ impl Ledger {
 
         let mut changes = Vec::new();
         for problem in problems {
+            // A problem that returns within an hour must stay away six times as long before it ends.
             let entry = self.open.entry(key(&problem)).or_insert_with_key(|key| Entry {
                 problem: problem.clone(),
                 since: now,
@@ -84,6 +86,7 @@ impl Ledger {
             });
             entry.absent_since = None;
 
+            // These problems often pass by themselves, so they are raised only if they last.
             let may_be_brief = matches!(
                 problem.code,
                 Code::NotLeading | Code::CompactionWaits | Code::HealerStuck

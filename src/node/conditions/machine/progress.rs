@@ -59,9 +59,11 @@ struct Track {
 pub(crate) struct Progress(BTreeMap<Place, Track>);
 
 impl Progress {
-    /// Takes the readings of all offsets that are watched now, and forgets any other offset.
+    /// Takes a reading of each committed offset that is watched now, and forgets any other offset. A
+    /// [`Track`] remembers how an offset has moved over the readings.
     ///
-    /// Returns at most one problem of each code for a group and a topic.
+    /// Returns the groups that are stuck or near retention: at most one problem of each kind for a
+    /// group and a topic.
     pub(crate) fn step(
         &mut self,
         readings: impl Iterator<Item = Reading>,
@@ -108,7 +110,8 @@ impl Progress {
 }
 
 impl Track {
-    /// Adds a reading to the history.
+    /// Updates what is known about one committed offset: whether it has moved, since when it stands
+    /// still although records wait, and how long the group takes to catch up.
     fn update(&mut self, reading: &Reading, now: Millis) {
         if reading.offset != self.offset {
             self.offset = reading.offset;
@@ -124,6 +127,7 @@ impl Track {
             self.unread = unread;
         }
 
+        // When members last subscribed to the topic. A restart of the consumers does not clear it.
         let read_lately = self.read_at.filter(|read_at| now - read_at < RESTART_MS);
         self.read_at = if reading.is_read { Some(now) } else { read_lately };
 
@@ -186,6 +190,7 @@ impl Track {
         }
 
         let Unread { age_ms, bytes, retention_ms, retention_bytes, .. } = self.unread;
+        // `most - most / 4` is three quarters of a limit. The size counts only while the log grows.
         let by_age = age_ms.zip(retention_ms).filter(|(age, most)| *age >= most - most / 4);
         let by_size =
             retention_bytes.filter(|most| bytes >= most - most / 4 && now - self.grew_at < IDLE_MS);

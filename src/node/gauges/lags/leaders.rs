@@ -140,9 +140,12 @@ impl Asker {
         let request =
             offsets::request(question.iter().map(|(id, wanted)| (wanted.target(*id), LATEST)));
         let mut denied = ByTopic::new();
+        // The records whose timestamps are wanted, each behind its keys for sorting.
         let mut unread = Vec::new();
-        for (place, end) in offsets::listed(self.peers.ask(leader, &request).await?) {
-            let Some((id, wanted)) = find(&topics, &place.topic, place.partition) else { continue };
+        for (target, end) in offsets::listed(self.peers.ask(leader, &request).await?) {
+            let Some((id, wanted)) = find(&topics, &target.topic, target.partition) else {
+                continue;
+            };
             match end.map_err(ErrorCode::from) {
                 Err(ErrorCode::TopicAuthorizationFailed) => {
                     denied.entry(&wanted.topic).or_default().insert(id.partition, (id, wanted));
@@ -153,9 +156,12 @@ impl Asker {
                         unread.push((*due, Reverse(end - offset), (id, *offset)));
                     }
                 }
+                // After any other error, the partition's end is not updated.
                 _ => {}
             }
         }
+
+        // This node may not describe these topics, but it can ask about them as a follower.
         if !denied.is_empty() {
             self.ask_as_follower(leader, &denied).await?;
         }

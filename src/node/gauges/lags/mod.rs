@@ -160,6 +160,7 @@ impl Lags {
                 continue;
             }
 
+            // Adding the partition to the query asks for its end offset.
             let wanted = questions.entry(leader).or_default().entry(id).or_insert_with(|| Wanted {
                 topic: position.topic.clone(),
                 leader_epoch: state.leader_epoch,
@@ -198,6 +199,7 @@ fn compute_lag(
     began: Millis,
 ) -> Result<Lag, NoLag> {
     let (id, state) = locate(image, position)?;
+    // The end comes from the local leader, or else from the remote leader's last response.
     let local_end = parts
         .table
         .get(&id)
@@ -205,11 +207,13 @@ fn compute_lag(
         .and_then(|replica| super::committed_end(&replica, &parts.logs));
     let end = local_end.or_else(|| memory.end(&id)).ok_or(NoLag::UnknownEnd)?;
 
+    // A share group may have finished some records after its position. They are no lag.
     let records = end.saturating_sub(position.offset).saturating_sub(position.finished);
     if records <= 0 {
         return Ok(Lag { records: 0, ms: Some(0) });
     }
 
+    // The age of the next record is cached. A scrape reads the disk for a limited time only.
     let ms = memory.age((id, position.offset), parts.clock.now(), began, || {
         if parts.clock.monotonic() >= began + READ_MS {
             return None;

@@ -44,6 +44,7 @@ impl SharePositions {
             .filter(|group| is_share_group(group))
             .map(|group| group.group_id.clone())
             .collect();
+        // This refreshes the cache, for the groups whose coordinators answer in time.
         self.read(context, share_ids).await;
 
         let mut cache = self.0.lock();
@@ -51,6 +52,7 @@ impl SharePositions {
         let mut earlier = std::mem::take(&mut *cache);
         let mut groups = Vec::with_capacity(surveyed.len());
         for surveyed in surveyed {
+            // Other groups have no share positions. `None` means that the positions are unknown.
             let shared = if !is_share_group(&surveyed) {
                 Some(Vec::new())
             } else if let Some((positions, read_at)) = earlier.remove(&surveyed.group_id)
@@ -101,6 +103,7 @@ async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
     let GroupReply::Share(reply) = reply else { return None };
     let ShareReply::Partitions(topics) = *reply else { return None };
 
+    // Ask the share coordinators about the partitions of the topics that still exist.
     let image = context.image.load_full();
     let topics: Vec<_> = topics
         .into_iter()
@@ -132,6 +135,7 @@ async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
                 return None;
             }
             if state.start_offset < 0 {
+                // The group has no position in this partition yet.
                 continue;
             }
             positions.push(Position {
