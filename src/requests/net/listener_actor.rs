@@ -286,7 +286,7 @@ impl ConnectionIntake {
             biased;
             client = proxy::client(&mut stream, balancer) => client,
             _ = tokio::time::timeout(self.spec.idle_max, in_the_way) => {
-                return tracing::debug!(listener = %self.spec.name, %balancer, "a silent connection is closed");
+                return tracing::debug!(listener = %self.spec.name, %balancer, "a load balancer's connection is closed: it has sent no PROXY header");
             }
             _ = shutdown.wait_for(|stopping| *stopping) => return,
         };
@@ -372,7 +372,7 @@ async fn serve(
         biased;
         why = revoked => tracing::info!(listener = %session.listener, %peer, why, "connection closed"),
         () = session.authentication.until_lease_is_over(), if has_directory => {
-            let why = "the directory's answer about the user has changed or expired";
+            let why = "the LDAP directory's answer about the user has changed or expired";
             tracing::info!(listener = %session.listener, %peer, why, "connection closed");
         }
         closed = connection.serve(shutdown) => log_close(&session, &closed),

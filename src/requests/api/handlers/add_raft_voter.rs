@@ -54,7 +54,8 @@ async fn check_request(
         endpoints.iter().position(|endpoint| endpoint.name.eq_ignore_ascii_case(&listener))
     else {
         return invalid(format!(
-            "The new voter's endpoints ({}) lack the listener {listener}",
+            "The new voter's endpoints ({}) lack the listener {listener}, by which \
+                 controllers reach each other. Add it to the voter's listeners",
             endpoints.iter().map(|endpoint| &*endpoint.name).collect::<Vec<_>>().join(", ")
         ));
     };

@@ -138,8 +138,8 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
         let entries = if is_invalid {
             Err(ApiError::new(ErrorCode::InvalidRequest, ErrorCode::InvalidRequest.message()))
         } else if is_unset && unset_count > UNSET_MAX {
-            let why =
-                "Too many groups and client metrics subscriptions without settings in one request";
+            let why = "The request names too many groups and client metrics subscriptions that \
+                     have no settings. Ask for fewer at a time";
             Err(invalid_request(why.to_owned()))
         } else if view.is_default_topic(kind, name) {
             Ok(Cow::Borrowed(&default_topic[..]))

@@ -219,7 +219,9 @@ impl Work<'_, '_> {
         let why =
             "a key has a field with a hidden tag, or is not in masked.except, and has no pseudonym";
         match self.masker.doubt() {
-            Some(doubt) => ApiError::new(WITHHELD, format!("the reader is held back: {doubt}")),
+            Some(doubt) => {
+                ApiError::new(WITHHELD, format!("the reader gets no records for now: {doubt}"))
+            }
             None => ApiError::new(ErrorCode::TopicAuthorizationFailed, why),
         }
     }

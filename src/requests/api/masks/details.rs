@@ -100,9 +100,9 @@ async fn derive_pseudonym_keys(
     settings: &ConfigMap,
     tags: &[&str],
 ) -> Result<Vec<(String, [u8; 32])>, String> {
-    let secret = listed(settings, SECRET)
-        .pop()
-        .ok_or(format!("the topic has {PSEUDONYM_TAGS}, but no {SECRET}"))?;
+    let secret = listed(settings, SECRET).pop().ok_or(format!(
+        "the topic has {PSEUDONYM_TAGS}, but no {SECRET}: set that to the name of a master key"
+    ))?;
     let masters = context.logs.as_ref().ok_or("this node is no broker")?.master_keys();
     let fingerprint = || {
         // The fingerprint is the first eight bytes of a derived key, as a decimal number.
@@ -139,7 +139,8 @@ async fn derive_pseudonym_keys(
         keys
     } else {
         Err(format!(
-            "this broker's master key {secret} is not the one that has made the pseudonyms so far"
+            "this broker's master key {secret} is not the one that has made the pseudonyms \
+                 so far: give all brokers the original key"
         ))
     }
 }

@@ -264,7 +264,7 @@ impl Policy {
     fn send(&self, mut open: OpenQuestion, input: String) {
         let bytes = u32::try_from(input.len().max(QUESTION_BYTES_MIN)).unwrap_or(u32::MAX);
         let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) else {
-            return self.warn("too many questions are waiting");
+            return self.warn("too many permission checks are waiting for the policy server");
         };
         tokio::spawn(async move {
             let outcome = open.policy.exchange(&input, &open).await;
