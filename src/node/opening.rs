@@ -105,7 +105,8 @@ fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uui
         let node_id = config.node_id();
         if owner != node_id {
             return Err(Error::Config(format!(
-                "{path} belongs to node {owner}, and this is node {node_id}"
+                "{path} belongs to node {owner}, and this is node {node_id}. Correct \
+                     node.id or the directories"
             )));
         }
 
@@ -113,7 +114,8 @@ fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uui
         match &cluster_id {
             Some(other) if *other != id => {
                 return Err(Error::Config(format!(
-                    "{path} belongs to cluster {id}, others to cluster {other}"
+                    "{path} belongs to cluster {id}, others to cluster {other}. All \
+                         directories of a node must be of one cluster"
                 )));
             }
             _ => cluster_id = Some(id),

@@ -44,7 +44,7 @@ impl Destination {
 
         let namespace = config.iceberg_namespace();
         if namespace.is_empty() || identifier(namespace) != namespace {
-            let why = "iceberg.namespace must have only small letters, digits and underscores";
+            let why = "iceberg.namespace must have only lowercase letters, digits and underscores";
             return Err(Error::Config(why.to_owned()));
         }
 
