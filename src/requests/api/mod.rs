@@ -299,8 +299,8 @@ pub fn dispatch(
     context.clients.register_connection(session, row.key);
 
     // The request is answered in one of three ways. Its client may be sent to another broker or
-    // cluster. A long request, whose work grows with the cluster, runs on another thread. All others
-    // go to their handler here, through the faults that a test may have injected.
+    // cluster. A long request, whose work grows with the cluster, runs on another thread. All
+    // others go to their handler here, through the faults that a test may have injected.
     let redirection = redirect(&call, &reader)?;
     let long_work = if context.long.is_on() { long::work(row.key, version, &reader) } else { None };
     let answer = if let Some(answer) = redirection {

@@ -84,9 +84,9 @@ impl ResponseMemory {
         Charge { memory: self.clone(), client: client.cloned(), bytes }
     }
 
-    /// Counts the memory of the response `outgoing` against the limit, until its last piece has been
-    /// sent. Until then the response also holds a clone of `connection`, whose reference count tells
-    /// that the connection has an unsent response.
+    /// Counts the memory of the response `outgoing` against the limit, until its last piece has
+    /// been sent. Until then the response also holds a clone of `connection`, whose reference count
+    /// tells that the connection has an unsent response.
     ///
     /// `reserved` is room that the request has already waited for.
     ///

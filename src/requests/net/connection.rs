@@ -195,8 +195,8 @@ impl Connection {
             return Closed::ByPeer;
         }
 
-        // The client may still be sending, and its bytes are read and dropped for a while before the
-        // socket closes.
+        // The client may still be sending, and its bytes are read and dropped for a while before
+        // the socket closes.
         let drain_max = match closed {
             Closed::Refused(_) | Closed::Frame(_) | Closed::Asked => closing::DRAIN_MAX,
             Closed::ShuttingDown => Duration::ZERO,
@@ -474,9 +474,9 @@ impl Connection {
         self.may_take() && !self.next_must_wait()
     }
 
-    /// Starts the requests that are completely received, until the time slice is over, after which the
-    /// thread's other connections get their turn. Sets `slice_end` if the slice has not begun yet.
-    /// Returns whether any request was started.
+    /// Starts the requests that are completely received, until the time slice is over, after which
+    /// the thread's other connections get their turn. Sets `slice_end` if the slice has not begun
+    /// yet. Returns whether any request was started.
     fn take_frames(
         &mut self,
         slice_end: &mut Option<Instant>,

@@ -95,7 +95,8 @@ pub(super) async fn greet(
         return Ok((stream, Authentication::by_login(spec.security.clone())));
     }
 
-    // Without SASL the principal is final. An LDAP directory may still add its groups, or refuse it.
+    // Without SASL the principal is final. An LDAP directory may still add its groups, or refuse
+    // it.
     let is_from_directory = false;
     let member =
         security.member(principal, is_from_directory).await.map_err(|failure| failure.logged)?;

@@ -293,7 +293,8 @@ impl ConnectionIntake {
 
         match client {
             Ok(Some(client)) => self.admit(stream, client, place),
-            // A health check of the load balancer, which must not use up the clients' connection rate.
+            // A health check of the load balancer, which must not use up the clients' connection
+            // rate.
             Ok(None) => place.refund(),
             Err(why) => {
                 tracing::info!(listener = %self.spec.name, %balancer, %why, "refused: a connection from proxy.protocol.addresses");

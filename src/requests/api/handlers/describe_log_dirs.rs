@@ -199,7 +199,8 @@ async fn describe(
     }
     for moving in arriving {
         let replica = &moving.replica;
-        // The lag needs the current replica's log. If its disk fails or hangs, the move is left out.
+        // The lag needs the current replica's log. If its disk fails or hangs, the move is left
+        // out.
         let Ok(Ok(view)) = replica.device().unless_stuck(replica.view()).await else { continue };
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: replica.name.partition,

@@ -123,6 +123,7 @@ fn partition_data(answer: LogAnswer) -> PartitionData {
         records: Some(Bytes::new()),
         ..Default::default()
     };
+
     match answer.outcome {
         Ok(FetchOutcome::Records(records)) => match records.to_vec() {
             Ok(bytes) => data.records = Some(bytes.into()),

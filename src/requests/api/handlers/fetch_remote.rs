@@ -223,7 +223,8 @@ impl RemoteReads {
                 now
             });
         }
-        // There is nothing to send yet: wait for remote storage, even beyond the request's deadline.
+        // There is nothing to send yet: wait for remote storage, even beyond the request's
+        // deadline.
         if is_awaiting && counted_bytes == 0 {
             return Some(waiting.deadline);
         }

@@ -180,7 +180,8 @@ impl Rounds<'_> {
                 Err(code) => self.reads[index] = Read::failed(wanted.partition, code),
             }
 
-            // Only the first partition with records may exceed the size limit, by one batch (KIP-74).
+            // Only the first partition with records may exceed the size limit, by one batch
+            // (KIP-74).
             let read = &self.reads[index];
             room.min_one &= read.slices.is_empty();
             room.left = room.left.saturating_sub(read.bytes());

@@ -54,8 +54,8 @@ impl Stream {
         *self.state.lock() = None;
     }
 
-    /// Handles the arrival of any fetch: it begins a stream, continues one, or ends it. In a stream a
-    /// follower has several fetches under way, so that it need not wait for each round trip.
+    /// Handles the arrival of any fetch: it begins a stream, continues one, or ends it. In a stream
+    /// a follower has several fetches under way, so that it need not wait for each round trip.
     ///
     /// Returns `true` if the fetch continues a stream. The positions in `named` then only confirm
     /// what the follower has written. They are taken out and reported to the partitions, and the

@@ -38,8 +38,8 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Parses the words after `fail`, such as `Produce error=NOT_ENOUGH_REPLICAS topic=orders times=3`.
-    /// The error tells the user how to write the rule.
+    /// Parses the words after `fail`, such as `Produce error=NOT_ENOUGH_REPLICAS topic=orders
+    /// times=3`. The error tells the user how to write the rule.
     pub fn parse(words: &[String]) -> Result<Self, String> {
         let (api, rest) = words.split_first().ok_or(USAGE)?;
         let api = parse_api(api)?;

@@ -40,8 +40,8 @@ pub(super) struct Parts {
 
 impl Parts {
     /// Returns how to mask the topic for a reader who may not see the tags `hidden`: which tags get
-    /// pseudonyms, and what of keys, values and headers may be shown. The error says why that reader
-    /// must wait.
+    /// pseudonyms, and what of keys, values and headers may be shown. The error says why that
+    /// reader must wait.
     pub(super) async fn for_reader(
         context: &Context,
         settings: &ConfigMap,

@@ -235,8 +235,8 @@ impl Call {
         }
     }
 
-    /// The operations that the policy allows on a resource, as bits (KIP-430). All questions are sent
-    /// before any answer is awaited.
+    /// The operations that the policy allows on a resource, as bits (KIP-430). All questions are
+    /// sent before any answer is awaited.
     pub(in crate::api) fn operations_by_policy(
         &self,
         policy: &Arc<Policy>,
