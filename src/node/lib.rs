@@ -188,12 +188,12 @@ async fn start_and_serve(
     recover::order::carry_out(&config, &environment).await?;
     if config.controller_quorum_auto_format_enable() {
         tokio::select! {
-                    biased;
-                    formatted = joining::format_for_cluster(&config, &environment, first) => formatted?,
-                    () = signals.next() => return Ok(()),
-        // Never ends: it only sends keep-alives to the service manager meanwhile.
-                    () = notifier.unformatted() => {}
-                }
+            biased;
+            formatted = joining::format_for_cluster(&config, &environment, first) => formatted?,
+            () = signals.next() => return Ok(()),
+            // Never ends: it only sends keep-alives to the service manager meanwhile.
+            () = notifier.unformatted() => {}
+        }
     }
 
     let parts = Arc::new(NodeParts::prepare(config, environment)?);
@@ -285,11 +285,11 @@ async fn shut_down(
         let mut standing = parts.standing.subscribe();
         let released = standing.wait_for(|(state, _)| *state == State::ShuttingDown);
         is_released = tokio::select! {
-                    biased;
-                    released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released) => released.is_ok(),
-        // Without an active controller nobody can release the broker.
-                    () = stopping::leaderless(parts) => false,
-                };
+            biased;
+            released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released) => released.is_ok(),
+            // Without an active controller nobody can release the broker.
+            () = stopping::leaderless(parts) => false,
+        };
         if !is_released {
             tracing::warn!("leaderships could not be handed over in time");
         }

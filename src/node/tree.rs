@@ -208,6 +208,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
         actor("comparison", "comparison: finds replicas that differ", replicas::comparison),
         actor("mirrors", "mirrors: copies topics from other clusters", mirrors::actor),
         actor("in-sync", "broker: tells which replicas are in sync", broker::in_sync),
+        // The three coordinators. A shard serves one partition of their internal topics.
         supervisor("groups", "", 10, |_| {
             vec![
                 actor("manager", "coordinator: which shards are here", groups::manager),

@@ -61,7 +61,8 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
             leaders.fill_in_unread(parts, *leader, readings).await;
         }
 
-        // Judge on the blocking pool. `progress` moves there and back, and begins anew if that fails.
+        // Judge on the blocking pool. `progress` moves there and back, and begins anew if that
+        // fails.
         let now = parts.clock.monotonic();
         let judging = spawn_blocking(move || {
             (progress.step(by_leader.into_values().flatten(), now), progress)

@@ -167,8 +167,8 @@ impl<'a> LocalReplicas<'a> {
     }
 
     /// The totals of the node under the names of Kafka's `ReplicaManager`, and the waiting fetches.
-    /// `led` has the counts of the partitions that this node leads. A transaction that has been open
-    /// since before `late_before` counts as late.
+    /// `led` has the counts of the partitions that this node leads. A transaction that has been
+    /// open since before `late_before` counts as late.
     fn replica_manager_families(&self, led: &LedCounts, late_before: Millis) -> Vec<Family> {
         let offline = self.replicas.iter().filter(|scraped| scraped.replica.is_offline());
         let late = self.led().filter(|scraped| scraped.has_transaction_since_before(late_before));

@@ -1,5 +1,6 @@
 //! Decides the next step of a node with an empty disk: to begin a cluster, to join one, or to wait.
-//! It asks the "first controllers", those in `controller.quorum.bootstrap.servers`, in rounds. Pure.
+//! It asks the "first controllers", those in `controller.quorum.bootstrap.servers`, in rounds.
+//! Pure.
 //!
 //! # Why there is never a second cluster
 //!
@@ -107,7 +108,8 @@ impl Machine {
             .filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)))
             .filter(|(_, answer)| !answer.cluster_id.is_empty())
             .collect();
-        // A cluster is disputed if it has no topics, while another node has earlier metadata for it.
+        // A cluster is disputed if it has no topics, while another node has earlier metadata for
+        // it.
         let is_disputed = members.iter().any(|(_, answer)| answer.report.is_disputed);
 
         let mut obstacle = None;
@@ -118,9 +120,9 @@ impl Machine {
                 voter.id == self.me.node_id && voter.directory_id == self.me.directory_id
             });
 
-            // An address may lead to a node of another cluster by mistake. So the cluster is trusted
-            // only if the operator has given its id, if a majority of the addresses is in it, or
-            // if nobody disagrees and its controllers have one of these addresses.
+            // An address may lead to a node of another cluster by mistake. So the cluster is
+            // trusted only if the operator has given its id, if a majority of the addresses is in
+            // it, or if nobody disagrees and its controllers have one of these addresses.
             let agreeing = members.iter().filter(|(_, other)| other.cluster_id == *id).count();
             let all_agree = agreeing == members.len();
             let is_trusted = self.expected.is_some()
@@ -187,12 +189,14 @@ impl Machine {
             });
         }
 
-        // The founder is the first of the addresses. This node is it if it has the same directory id.
+        // The founder is the first of the addresses. This node is it if it has the same directory
+        // id.
         let founder_directory = voters.first().map_or(Uuid::ZERO, |voter| voter.directory_id);
         if founder_directory != self.me.directory_id {
             return Step::Wait(format!("{} has not begun the cluster yet", self.me.founder));
         }
-        // An address that several nodes share could lead each to itself, and begin a cluster on each.
+        // An address that several nodes share could lead each to itself, and begin a cluster on
+        // each.
         if voters.len() == 1 && !self.may_be_alone {
             return Step::Wait(format!(
                 "the only first controller is {}, and this one advertises another address",

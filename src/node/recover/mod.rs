@@ -313,7 +313,8 @@ impl Checked {
             return Ok(Self { text, cluster_id, plan: None });
         }
 
-        // Otherwise plan a new quorum, make sure that the old one is gone, and warn of absent nodes.
+        // Otherwise plan a new quorum, make sure that the old one is gone, and warn of absent
+        // nodes.
         let plan = Plan::new(files, config, request)?;
         let silent = probe::check_gone(config, environment, &plan.source).await?;
         let mut text = plan.describe(config);

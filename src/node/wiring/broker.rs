@@ -88,6 +88,7 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
         }),
         clock: parts.clock.clone(),
     };
+
     child(name, MAILBOX, &parts.features.broker.lifecycle, spec, LifecycleActor::new)
 }
 

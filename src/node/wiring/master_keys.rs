@@ -48,8 +48,9 @@ impl Actor for Unwrapper {
 
 vltava_runtime::stops_at_once!(Unwrapper);
 
-/// Runs for ever: has Vault unwrap the master keys, which are stored encrypted, and keeps the node's
-/// token for Vault valid. All keys are refreshed at an interval, and new or failed ones sooner.
+/// Runs for ever: has Vault unwrap the master keys, which are stored encrypted, and keeps the
+/// node's token for Vault valid. All keys are refreshed at an interval, and new or failed ones
+/// sooner.
 async fn run(config: Arc<Config>, keys: MasterKeys) {
     let interval = Duration::from_millis(config.vault_refresh_interval_ms().unsigned_abs().into());
     let mut refresh_at = Instant::now() + interval;

@@ -40,8 +40,8 @@ pub(super) fn writer(
             return Weak::new();
         }
 
-        // The note is stored beside the log of the key's partition. If it cannot be queued, the time
-        // is recorded, so that `vltava undo` knows that a note is missing.
+        // The note is stored beside the log of the key's partition. If it cannot be queued, the
+        // time is recorded, so that `vltava undo` knows that a note is missing.
         let partitions =
             image.load().topics.by_name(topic).map_or(1, |topic| topic.partitions.len());
         let replica = table.find(&TopicPartition::new(topic, partition_for(key, partitions)));

@@ -76,7 +76,8 @@ impl Ledger {
 
         let mut changes = Vec::new();
         for problem in problems {
-            // A problem that returns within an hour must stay away six times as long before it ends.
+            // A problem that returns within an hour must stay away six times as long before it
+            // ends.
             let entry = self.open.entry(key(&problem)).or_insert_with_key(|key| Entry {
                 problem: problem.clone(),
                 since: now,

@@ -59,8 +59,8 @@ struct Track {
 pub(crate) struct Progress(BTreeMap<Place, Track>);
 
 impl Progress {
-    /// Takes a reading of each committed offset that is watched now, and forgets any other offset. A
-    /// [`Track`] remembers how an offset has moved over the readings.
+    /// Takes a reading of each committed offset that is watched now, and forgets any other offset.
+    /// A [`Track`] remembers how an offset has moved over the readings.
     ///
     /// Returns the groups that are stuck or near retention: at most one problem of each kind for a
     /// group and a topic.
