@@ -1,8 +1,9 @@
-//! The listener of `schema.registry.listener`: the schema registry, records over HTTP and the catalog of tables,
-//! behind the logins of `access`.
+//! The HTTP listener of `schema.registry.listener`. It serves the schema registry, the REST proxy
+//! and the catalog of tables.
 //!
-//! It authenticates each request, and passes it to one of these. If any listener of the broker
-//! authenticates its clients, so does this one, unless a setting says otherwise.
+//! Each request is authenticated by `access`, and then passed to one of these three. If any
+//! listener of the broker authenticates its clients, so does this listener, unless
+//! `schema.registry.allow.anonymous` is set.
 
 use std::io;
 use std::pin::Pin;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::access::logins::{Login, Refusal, credentials_in, is_secured};
+use crate::access::logins::{Login, Refusal, is_secured, parse_authorization};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
 use crate::rest::Rest;
@@ -22,7 +23,7 @@ use vltava_registry::{Answer, Request};
 use vltava_requests::api::schemas::Caller;
 use vltava_tables::served as catalog;
 
-/// How many connections there may be.
+/// The most connections that may be open at a time.
 const CONNECTIONS_MAX: usize = 4_096;
 /// The longest body: the largest schema with its escapes, metadata and rules.
 const BODY_BYTES_MAX: usize = 3 << 20;
@@ -30,6 +31,7 @@ const BODY_BYTES_MAX: usize = 3 << 20;
 const BODY_MAX: Duration = Duration::from_secs(60);
 /// The most body bytes that are read and discarded before a request is refused.
 const REFUSED_BYTES_MAX: usize = 16 * 1024;
+/// The time limit for discarding those bytes.
 const REFUSED_MAX: Duration = Duration::from_secs(4);
 /// The media types of responses, the default first.
 const TYPES: [&str; 3] = [
@@ -38,7 +40,7 @@ const TYPES: [&str; 3] = [
     "application/json",
 ];
 
-/// Serves until the socket fails.
+/// Runs the listener until its socket fails.
 pub async fn serve_gateway(spec: HttpListenerSpec) -> io::Result<()> {
     let access = Access::new("registry", spec);
     let listener = access.listener(CONNECTIONS_MAX);
@@ -56,13 +58,13 @@ impl Service for Gateway {
         &'a self,
         head: Head,
         upload: Upload,
-        visit: &'a AcceptedConnection,
+        connection: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
         Box::pin(async move {
-            let mut reply = match self.admit(&head, visit).await {
+            let mut reply = match self.admit(&head, connection).await {
                 Ok(login) => {
                     let caller =
-                        Caller { principal: login.principal.clone(), address: visit.address };
+                        Caller { principal: login.principal.clone(), address: connection.address };
                     self.access.in_turns(&caller, self.route(&head, upload, &caller, login)).await
                 }
                 Err(refusal) => {
@@ -80,17 +82,21 @@ impl Service for Gateway {
 }
 
 impl Gateway {
-    /// Authenticates the client of a request; fails if it must not be served.
-    async fn admit(&self, head: &Head, visit: &AcceptedConnection) -> Result<Login, Answer> {
+    /// Authenticates the client of a request by its `Authorization` header, or else by its TLS
+    /// certificate. Returns the error response if the request must not be served.
+    async fn admit(&self, head: &Head, connection: &AcceptedConnection) -> Result<Login, Answer> {
         let access = &self.access;
         let unauthorized = |why: &str| Answer::error(40101, why);
-        let header = head.header("Authorization").filter(|_| access.has_users());
+        let header = if access.has_users() { head.header("Authorization") } else { None };
         check_browser(head, &access.spec, header.is_some())?;
         if !access.is_served().await {
             return Err(Answer::error(50301, "This broker does not serve yet: ask another one"));
         }
-        let login = match (header, visit.certified()) {
-            (Some(header), _) => access.log_in(credentials_in(header), visit.address).await,
+
+        let login = match (header, connection.certified()) {
+            (Some(header), _) => {
+                access.log_in(parse_authorization(header), connection.address).await
+            }
             (None, Some(certified)) => {
                 let config = access.spec.registry.context().config.load();
                 certified
@@ -109,16 +115,19 @@ impl Gateway {
             }
         })?;
         if login.principal != Principal::anonymous() {
-            visit.has_user.set(true);
+            connection.has_user.set(true);
             return Ok(login);
         }
+
         // Use the current configuration: a listener with authentication may have been added since the start.
         let config = access.spec.registry.context().config.load_full();
         if !access.has_users() && !is_secured(&config) {
             return Ok(login);
         }
-        let has_proof = header.is_some() || visit.certified().is_some();
-        match (has_proof || config.schema_registry_allow_anonymous(), access.has_users()) {
+
+        let has_proof = header.is_some() || connection.certified().is_some();
+        let allows_anonymous = has_proof || config.schema_registry_allow_anonymous();
+        match (allows_anonymous, access.has_users()) {
             // `schema.registry.allow.anonymous` opens the schemas, never the records.
             (true, _) if Rest::serves(&head.path) || catalog::serves(&head.path) => {
                 Err(unauthorized("Unauthorized: records need a user of the cluster"))
@@ -129,10 +138,13 @@ impl Gateway {
         }
     }
 
+    /// Passes an authenticated request to the REST proxy, the metrics page, the catalog of tables
+    /// or the schema registry, depending on its path.
     async fn route(&self, head: &Head, upload: Upload, caller: &Caller, login: Login) -> Reply {
         if Rest::serves(&head.path) {
             return Box::pin(self.rest.answer(head, upload, caller, Rc::new(login))).await;
         }
+
         let registry = &self.access.spec.registry;
         let Some(mut ticket) = Ticket::take(registry.share(caller), upload.peer()).await else {
             return refuse(head, busy());
@@ -142,6 +154,7 @@ impl Gateway {
             let headers = vec![("Content-Type", "text/plain; version=0.0.4".to_owned())];
             return Reply { headers, ..reply(head, 200, Body::whole(body)) };
         }
+
         let answer = if catalog::serves(&head.path) {
             upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
             ticket
@@ -149,13 +162,15 @@ impl Gateway {
                 .await
                 .ok_or_else(busy)
         } else {
-            Box::pin(self.call(head, upload, caller, &mut ticket)).await
+            Box::pin(self.call_registry(head, upload, caller, &mut ticket)).await
         };
         let Answer { status, body } = answer.unwrap_or_else(|refusal| refusal);
         ticket.send(body).map_or_else(|| refuse(head, busy()), |body| reply(head, status, body))
     }
 
-    async fn call(
+    /// Reads the body of a request to the schema registry, and returns the registry's response.
+    /// `Err` is the response to a request that the registry did not get, or did not finish.
+    async fn call_registry(
         &self,
         head: &Head,
         upload: Upload,
@@ -177,27 +192,34 @@ impl Gateway {
         if !ticket.reserve(cost(body.len(), 0)).await {
             return Err(busy());
         }
+
         let method = if head.method == "HEAD" { "GET" } else { &head.method };
         // Only old Java clients fail on unknown fields. Newer ones send `Confluent-Accept-Unknown-Properties`.
         let is_java = head.header("User-Agent").is_some_and(|agent| agent.starts_with("Java/"));
         let takes_new_fields =
             !is_java || head.header("Confluent-Accept-Unknown-Properties") == Some("true");
         let request = Request { takes_new_fields, ..Request::new(method, &head.target(), body) };
+
         let answer = ticket.while_wanted(self.access.spec.registry.call(caller, request)).await;
         let gone = "The client has closed its connection. A change may have been stored";
         answer.ok_or_else(|| Answer::error(408, gone))
     }
 }
 
-/// Refuses the requests that a foreign page makes a browser send. `logs_in` says that the request is served only if its
-/// login is right: without users nobody checks the header, and a page may make one up.
+/// Refuses the requests that a foreign web page makes a browser send.
+///
+/// `logs_in` is true if the request has an `Authorization` header that will be checked. A listener
+/// without users ignores the header, so there it proves nothing: a page could make it up.
 fn check_browser(head: &Head, spec: &HttpListenerSpec, logs_in: bool) -> Result<(), Answer> {
     let is_foreign = head.is_from_unlisted_page(&spec.host_names);
     // DNS rebinding fails with TLS or a login: a foreign name has neither this certificate nor the browser's password
     // for this listener.
     let is_exposed = spec.tls.is_none() && !logs_in;
     if is_foreign || (is_exposed && head.is_by_foreign_name(&spec.host_names)) {
-        let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
+        let name = match head.origin() {
+            Some(origin) if is_foreign => origin,
+            _ => head.host(),
+        };
         let why = format!(
             "Browsers may not use the host name {name:?}: add it to schema.registry.host.names"
         );
@@ -210,6 +232,7 @@ fn busy() -> Answer {
     Answer::error(50301, "Too many large requests are under way: try again")
 }
 
+/// Builds an error response. The catalog of tables has its own format for errors.
 fn refuse(head: &Head, mut refusal: Answer) -> Reply {
     if catalog::serves(&head.path) {
         let error: serde_json::Value = serde_json::from_slice(&refusal.body).unwrap_or_default();
@@ -222,12 +245,16 @@ fn refuse(head: &Head, mut refusal: Answer) -> Reply {
     reply(head, refusal.status, Body::whole(refusal.body))
 }
 
+/// Builds a response whose media type is the first of `TYPES` that the client accepts.
 fn reply(head: &Head, status: u16, body: Body) -> Reply {
     let accepted = head.header("Accept").unwrap_or_default();
-    let usual = if catalog::serves(&head.path) { "application/json" } else { TYPES[0] };
-    let kind = TYPES.into_iter().find(|kind| accepted.contains(kind)).unwrap_or(usual);
-    let mut headers =
-        vec![("Content-Type", kind.to_owned()), ("X-Content-Type-Options", "nosniff".to_owned())];
+    let default_type = if catalog::serves(&head.path) { "application/json" } else { TYPES[0] };
+    let media_type =
+        TYPES.into_iter().find(|media_type| accepted.contains(media_type)).unwrap_or(default_type);
+    let mut headers = vec![
+        ("Content-Type", media_type.to_owned()),
+        ("X-Content-Type-Options", "nosniff".to_owned()),
+    ];
     if status == 401 {
         headers.push((
             "WWW-Authenticate",

@@ -19,8 +19,12 @@ mod local_registry;
 mod members;
 mod rest;
 
-/// The message of an error, or the standard text of its code if a node has sent an empty one.
+/// Returns the message of `error`, or the standard text of its code if a node sent an empty
+/// message.
 fn message_of(error: &vltava_client::ClientError) -> String {
     let message = error.to_string();
-    error.code().filter(|_| message.is_empty()).map_or(message, |code| code.message().to_owned())
+    match error.code() {
+        Some(code) if message.is_empty() => code.message().to_owned(),
+        _ => message,
+    }
 }

@@ -12,7 +12,7 @@ use vltava_registry_actor::Registry;
 use vltava_requests::api::schemas::Caller;
 use vltava_schemas::catalog::{self, Cache, Catalog, Part, Refusal, Source};
 
-/// The registry, and the user whose rights count.
+/// This broker's schema registry, together with the user whose rights apply to each call.
 pub(crate) struct Local {
     pub(crate) registry: Registry,
     pub(crate) caller: Caller,
@@ -28,7 +28,8 @@ pub(crate) fn schemas(registry: &Registry, caller: &Caller) -> Schemas {
     Catalog::new(Local { registry: registry.clone(), caller: caller.clone() }, CACHE.clone())
 }
 
-/// The header with the schema id of a record's key or value, and that key or value unless it is null.
+/// Returns the value of the record header that carries the schema id of `part`, if there is such a
+/// header, and the bytes of `part` itself. Returns `None` if that key or value is null.
 pub(crate) fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
     let data = if part == Part::Key { record.key } else { record.value }?;
     let header = record.headers.filter(|header| header.key == part.header()).last();
@@ -44,8 +45,8 @@ impl Local {
         self.registry.work(&self.caller, work).await.ok_or_else(failed)
     }
 
-    /// Deserialises only the fields of a response that `T` has. A JSON tree of a whole list would take many times its
-    /// size.
+    /// Sends a GET request for `target`, and deserialises only those fields of the response that
+    /// `T` has. A JSON tree of a whole list would take many times the size of its text.
     pub(crate) async fn get_as<T: DeserializeOwned + Send + 'static>(
         &self,
         target: &str,

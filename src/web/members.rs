@@ -1,4 +1,4 @@
-//! Finds a group of either protocol, and the partitions of its members, for the console and for the HTTP interface.
+//! Finds and describes a consumer group of either protocol, for the console and the REST proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, PartitionId};
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
-fn missing() -> ClientError {
+fn no_such_group() -> ClientError {
     ClientError::api(ErrorCode::GroupIdNotFound.code(), Some("There is no such group.".to_owned()))
 }
 
@@ -18,12 +18,17 @@ pub(crate) async fn find(
     cluster: &mut Cluster,
     group: &str,
 ) -> Result<(NodeId, ListedGroup), ClientError> {
-    let listed = listed(cluster).await?.into_iter();
-    let mut all = listed.flat_map(|(node, groups)| groups.into_iter().map(move |one| (node, one)));
-    all.find(|(_, one)| one.group_id == group).ok_or_else(missing)
+    listed(cluster)
+        .await?
+        .into_iter()
+        .flat_map(|(node, groups)| groups.into_iter().map(move |entry| (node, entry)))
+        .find(|(_, entry)| entry.group_id == group)
+        .ok_or_else(no_such_group)
 }
 
-/// Asks the coordinator about a group. Members of the classic protocol get their partitions only `with_partitions`.
+/// Asks the coordinator for a group's members and their assignments.
+///
+/// The members of a classic group have empty assignments unless `with_partitions` is true.
 pub(crate) async fn describe(
     cluster: &mut Cluster,
     listed: &ListedGroup,
@@ -37,21 +42,25 @@ pub(crate) async fn describe(
     } else {
         groups::describe_consumer(cluster, coordinator, name).await?
     };
+
     // Classic assignments are written by a client, so they are not trusted. Count only partitions that exist and that
     // the user may describe, each for one member.
-    let mut free: BTreeMap<String, BTreeSet<PartitionId>> = BTreeMap::new();
+    let mut unclaimed: BTreeMap<String, BTreeSet<PartitionId>> = BTreeMap::new();
     if is_classic && with_partitions && !group.members.is_empty() {
         for topic in cluster.metadata(None, false).await?.topics {
-            let partitions = topic.partitions.iter().map(|one| one.partition_index).collect();
-            free.insert(topic.name.unwrap_or_default(), partitions);
+            let partitions =
+                topic.partitions.iter().map(|partition| partition.partition_index).collect();
+            unclaimed.insert(topic.name.unwrap_or_default(), partitions);
         }
     }
+
     for member in &mut group.members {
-        member.assignment.retain(|topic, own| {
-            own.retain(|one| {
-                !is_classic || free.get_mut(topic).is_some_and(|free| free.remove(one))
+        member.assignment.retain(|topic, partitions| {
+            partitions.retain(|partition| {
+                !is_classic
+                    || unclaimed.get_mut(topic).is_some_and(|unclaimed| unclaimed.remove(partition))
             });
-            !own.is_empty()
+            !partitions.is_empty()
         });
     }
     Ok(group)

@@ -19,6 +19,7 @@ pub struct HttpListenerActor {
     watch: DeathWatch,
 }
 
+/// Carries the listener's outcome from its thread back to the actor.
 type Ended = oneshot::Sender<io::Result<()>>;
 
 impl HttpListenerActor {
@@ -31,8 +32,8 @@ impl HttpListenerActor {
         if let Ok(address) = spec.socket.local_addr() {
             watch.detail(address.to_string());
         }
-        let start = |ended: Ended| {
-            task::spawn(async move { drop(ended.send(serve(spec).await)) });
+        let start = |outcome_sender: Ended| {
+            task::spawn(async move { drop(outcome_sender.send(serve(spec).await)) });
         };
         Self { start: Some(Box::new(start)), thread: None, watch }
     }
@@ -52,10 +53,11 @@ impl Actor for HttpListenerActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         let start = self.start.take().expect("an actor is started once");
         let thread = Arbiter::new();
-        let (ended, end) = oneshot::channel();
-        thread.spawn_fn(move || start(ended));
+        let (outcome_sender, outcome_receiver) = oneshot::channel();
+        thread.spawn_fn(move || start(outcome_sender));
         self.thread = Some(thread);
-        ctx.spawn(wrap_future::<_, Self>(end).map(|outcome, actor, ctx| {
+
+        ctx.spawn(wrap_future::<_, Self>(outcome_receiver).map(|outcome, actor, ctx| {
             if let Ok(Err(error)) = outcome {
                 tracing::error!(%error, "an HTTP listener has failed");
             }

@@ -25,17 +25,18 @@ use vltava_requests::api::context::Context;
 use vltava_security::listener::{FAILURE_DELAY_DEFAULT, ListenerSecurity, has_directory_groups};
 
 /// After this time a cached login is written to the audit log again, and its token is checked again.
-const KEPT_MS: Millis = 5_000;
-/// The most logins that are kept.
-const KEPT_MAX: usize = 10_000;
+const CACHE_REFRESH_MS: Millis = 5_000;
+/// The most logins that are cached. A full cache is emptied.
+const CACHED_MAX: usize = 10_000;
 /// How many passwords are hashed at the same time.
 const CHECKS_MAX: usize = 2;
 
 /// The current security settings of the broker listener that authenticates users; none if that listener was removed.
 pub type Users = Arc<dyn Fn() -> Option<Arc<ListenerSecurity>> + Send + Sync>;
 
-/// Whether a listener of the broker authenticates its clients.
-pub(crate) fn asks(config: &Config, listener: &Listener) -> bool {
+/// Returns whether a broker listener authenticates its clients, by SASL or by a required
+/// certificate.
+pub(crate) fn authenticates_clients(config: &Config, listener: &Listener) -> bool {
     let protocol = listener.security_protocol;
     let key = "ssl.client.auth";
     let is_required = |mode: String| mode.eq_ignore_ascii_case("required");
@@ -46,17 +47,20 @@ pub(crate) fn asks(config: &Config, listener: &Listener) -> bool {
 
 /// Whether any listener of the broker authenticates its clients.
 pub fn is_secured(config: &Config) -> bool {
-    config.broker_listeners().any(|listener| asks(config, listener))
+    config.broker_listeners().any(|listener| authenticates_clients(config, listener))
 }
 
-/// The mechanisms of a listener by which clients of HTTP can log in.
+/// Returns the SASL mechanisms of a broker listener that HTTP clients can use: all but Kerberos.
 pub(crate) fn mechanisms(config: &Config, listener: &Listener) -> Vec<Mechanism> {
-    let enabled = config
-        .of_listener(&listener.name, None, "sasl.enabled.mechanisms")
-        .filter(|_| listener.security_protocol.has_sasl())
-        .unwrap_or_default();
-    let enabled = list_items(&enabled).filter_map(Mechanism::from_name);
-    enabled.filter(|one| *one != Mechanism::Gssapi).collect()
+    if !listener.security_protocol.has_sasl() {
+        return Vec::new();
+    }
+    let enabled =
+        config.of_listener(&listener.name, None, "sasl.enabled.mechanisms").unwrap_or_default();
+    list_items(&enabled)
+        .filter_map(Mechanism::from_name)
+        .filter(|mechanism| *mechanism != Mechanism::Gssapi)
+        .collect()
 }
 
 /// The listener that authenticates the registry's users: that of `schema.registry.broker.listener`, else the first one
@@ -66,28 +70,29 @@ pub(crate) fn mechanisms(config: &Config, listener: &Listener) -> Vec<Mechanism>
 /// The configured listener has no users with passwords or tokens.
 pub fn users_listener(config: &Config) -> Result<Option<&Listener>, String> {
     let mut candidates =
-        config.broker_listeners().filter(|one| !mechanisms(config, one).is_empty());
+        config.broker_listeners().filter(|listener| !mechanisms(config, listener).is_empty());
     match config.schema_registry_broker_listener() {
         "" => Ok(candidates.next()),
-        named => candidates.find(|one| one.name.eq_ignore_ascii_case(named)).map(Some).ok_or_else(|| {
+        named => candidates.find(|listener| listener.name.eq_ignore_ascii_case(named)).map(Some).ok_or_else(|| {
             format!("schema.registry.broker.listener={named} is not a listener of this broker with passwords or tokens")
         }),
     }
 }
 
-/// The credentials in a header `Authorization`.
-pub(crate) fn credentials_in(header: &str) -> Credentials {
+/// Parses the value of an `Authorization` header, of the scheme `Bearer` or `Basic`.
+pub(crate) fn parse_authorization(header: &str) -> Credentials {
     let (scheme, proof) = header.trim().split_once(' ').unwrap_or_default();
     if scheme.eq_ignore_ascii_case("Bearer") {
         return Credentials::Token(proof.trim().to_owned());
     }
-    let decoded =
-        STANDARD.decode(proof.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"));
+    if !scheme.eq_ignore_ascii_case("Basic") {
+        return Credentials::Unreadable;
+    }
+
+    let decoded = STANDARD.decode(proof.trim()).ok();
     let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-    pair.split_once(':').map_or(Credentials::Unreadable, |(user, password)| Credentials::Password {
-        user: user.to_owned(),
-        password: password.to_owned(),
-    })
+    let Some((user, password)) = pair.split_once(':') else { return Credentials::Unreadable };
+    Credentials::Password { user: user.to_owned(), password: password.to_owned() }
 }
 
 /// The reason why a login is refused.
@@ -118,7 +123,10 @@ impl Login {
         Self { principal: Principal::anonymous(), proof: Proof::None }
     }
 
-    /// The directory is not asked about such a client. If it has groups, all their denials apply.
+    /// The login of a client with a TLS certificate.
+    ///
+    /// The directory is not asked for the groups of such a client. If groups come from a directory,
+    /// the client's groups are therefore marked as partial, so that every group's denials apply.
     pub(crate) fn by_certificate(certified: Rc<Certified>, config: &Config) -> Self {
         let groups = certified.groups.clone();
         let groups = if has_directory_groups(config) { groups.partial() } else { groups };
@@ -142,6 +150,8 @@ impl Login {
         Some((grant.borrow().as_ref()?.mechanism, user, password))
     }
 
+    /// Checks that the login is still valid. If its grant is out of date, the stored credentials
+    /// are checked again. After they have been refused once, the login stays invalid.
     pub(super) async fn renew(
         &self,
         logins: Option<&Logins>,
@@ -153,20 +163,23 @@ impl Login {
             Proof::Certificate(certified) => return certified.check().map_err(|_| Refusal::Wrong),
             Proof::Credentials(credentials, grant) => (credentials, grant),
         };
+
         let logins = logins.ok_or(Refusal::Wrong)?;
         let security = (logins.users)().ok_or(Refusal::Wrong)?;
         if grant.borrow().as_ref().ok_or(Refusal::Wrong)?.is_current(context, &security) {
             return Ok(());
         }
+
         let renewed = match logins.grant(context, credentials, address).await {
+            Ok(renewed) if renewed.principal.is_same_login(&self.principal) => renewed,
             Err(Refusal::Unavailable) => return Err(Refusal::Unavailable),
-            renewed => {
-                renewed.ok().filter(|renewed| renewed.principal.is_same_login(&self.principal))
+            Ok(_) | Err(Refusal::Wrong) => {
+                grant.replace(None);
+                return Err(Refusal::Wrong);
             }
         };
-        let outcome = renewed.as_ref().map(drop).ok_or(Refusal::Wrong);
-        grant.replace(renewed);
-        outcome
+        grant.replace(Some(renewed));
+        Ok(())
     }
 }
 
@@ -176,11 +189,12 @@ pub(super) struct Logins {
     users: Users,
     /// The cached grants, with the times when they were last audited, by the salted hash of the address and the
     /// credentials.
-    kept: RefCell<HashMap<Vec<u8>, (Grant, Millis)>>,
+    cache: RefCell<HashMap<Vec<u8>, (Grant, Millis)>>,
     salt: Uuid,
     /// One check runs at a time for each name at an address, and for each address. So a flood of wrong passwords delays
     /// only its sender.
-    turns: PerKey<Semaphore>,
+    gates: PerKey<Semaphore>,
+    /// Limits how many passwords are hashed at a time.
     checks: Semaphore,
 }
 
@@ -189,9 +203,9 @@ impl Logins {
         Self {
             listener: listener.into(),
             users,
-            kept: RefCell::default(),
+            cache: RefCell::default(),
             salt: Uuid::random(),
-            turns: PerKey::default(),
+            gates: PerKey::default(),
             checks: Semaphore::new(CHECKS_MAX),
         }
     }
@@ -210,43 +224,52 @@ impl Logins {
         })
     }
 
+    /// Returns the grant for `credentials`, from the cache if possible. Otherwise checks them,
+    /// writes the outcome to the audit log and caches a success. Wrong credentials are refused only
+    /// after the broker listener's delay for failed logins.
     async fn grant(
         &self,
         context: &Context,
         credentials: &Credentials,
         address: IpAddr,
     ) -> Result<Grant, Refusal> {
-        let (user, key) = self.key(credentials, address);
-        let find = || self.find(context, credentials, (&key, address));
-        if let Some(grant) = find() {
+        let (user, key) = self.cache_key(credentials, address);
+        if let Some(grant) = self.cached_grant(context, credentials, &key, address) {
             return Ok(grant);
         }
-        let turn_of = |key: String| self.turns.of(&key, || Semaphore::new(1));
-        let turns = [turn_of(format!("{address} {user}")), turn_of(address.to_string())];
-        let places = match credentials {
+
+        let user_gate = self.gates.of(&format!("{address} {user}"), || Semaphore::new(1));
+        let address_gate = self.gates.of(&address.to_string(), || Semaphore::new(1));
+        let permits = match credentials {
             Credentials::Password { .. } => Some((
-                turns[0].acquire().await,
-                turns[1].acquire().await,
+                user_gate.acquire().await,
+                address_gate.acquire().await,
                 self.checks.acquire().await,
             )),
             // Tokens take no permits: they need no password hashing, and waiting for their keys must block no one.
             Credentials::Token(_) | Credentials::Unreadable => None,
         };
         // Look again: a client may open many connections at once, and another check may have just succeeded.
-        if let Some(grant) = find() {
+        if let Some(grant) = self.cached_grant(context, credentials, &key, address) {
             return Ok(grant);
         }
+
         let security = (self.users)().ok_or(Refusal::Wrong)?;
         let checked = credentials.check(context, &security).await;
-        drop(places);
-        report_login(context, (&self.listener, address), checked.as_ref().map(|it| &it.principal));
+        drop(permits);
+        report_login(
+            context,
+            (&self.listener, address),
+            checked.as_ref().map(|grant| &grant.principal),
+        );
+
         match checked {
             Ok(grant) => {
-                let mut kept = self.kept.borrow_mut();
-                if kept.len() >= KEPT_MAX {
-                    kept.clear();
+                let mut cache = self.cache.borrow_mut();
+                if cache.len() >= CACHED_MAX {
+                    cache.clear();
                 }
-                kept.insert(key, (grant.clone(), context.clock.monotonic()));
+                cache.insert(key, (grant.clone(), context.clock.monotonic()));
                 Ok(grant)
             }
             Err(failure) if failure.is_temporary => Err(Refusal::Unavailable),
@@ -259,7 +282,7 @@ impl Logins {
     }
 
     /// The user name in the credentials, and the key under which their login is cached.
-    fn key<'a>(&self, credentials: &'a Credentials, address: IpAddr) -> (&'a str, Vec<u8>) {
+    fn cache_key<'a>(&self, credentials: &'a Credentials, address: IpAddr) -> (&'a str, Vec<u8>) {
         let (kind, user, secret) = match credentials {
             Credentials::Password { user, password } => {
                 ("password", user.as_str(), password.as_str())
@@ -278,20 +301,23 @@ impl Logins {
 
     /// The cached grant of an earlier request, if it is still valid. A password is not hashed again while its stored
     /// keys are unchanged.
-    fn find(
+    fn cached_grant(
         &self,
         context: &Context,
         credentials: &Credentials,
-        (key, address): (&[u8], IpAddr),
+        key: &[u8],
+        address: IpAddr,
     ) -> Option<Grant> {
-        let (mut kept, security) = (self.kept.borrow_mut(), (self.users)()?);
-        let (grant, reported_ms) = kept.get_mut(key)?;
+        let mut cache = self.cache.borrow_mut();
+        let security = (self.users)()?;
+        let (grant, reported_ms) = cache.get_mut(key)?;
         let now_ms = context.clock.monotonic();
-        let is_old = now_ms - *reported_ms >= KEPT_MS;
+        let is_old = now_ms - *reported_ms >= CACHE_REFRESH_MS;
         let is_token = matches!(credentials, Credentials::Token(_));
         if !grant.is_current(context, &security) || (is_old && is_token) {
             return None;
         }
+
         if is_old {
             *reported_ms = now_ms;
             report_login(context, (&self.listener, address), Ok(&grant.principal));

@@ -11,7 +11,8 @@
 //! - Users, passwords, tokens and session expiry are those of a listener of Kafka's protocol, and are checked by its
 //!   code.
 //! - Rights are those of the user at the address of each request.
-//! - Everything that outlives a request checks [`Access::holds`] repeatedly: a session, a stream, a consumer instance.
+//! - Everything that outlives a request calls [`Access::check_login`] repeatedly: a session, a stream,
+//!   a consumer instance.
 //! - No large body is read before the login. Then a request takes memory and threads only from its user's share, and
 //!   ends when its client goes.
 //! - A password is kept in memory only to check its login again, and is never written, logged or sent back.
@@ -48,7 +49,7 @@ const LIMITS: Limits = Limits {
 /// How long a request waits for the broker to start.
 const START_MAX: Duration = Duration::from_secs(4);
 /// How often a login is checked while a task waits for it to end.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dependencies of an HTTP listener.
 #[derive(Clone)]
@@ -67,33 +68,37 @@ pub struct HttpListenerSpec {
     pub admission: watch::Receiver<Admission>,
 }
 
-/// Whether an ACL for the user, for one of its groups or for a role names a host. Other users may change their
-/// address, as behind a proxy. A policy of Open Policy Agent may name any.
+/// Returns whether the user's rights may depend on the client's address: an ACL for the user, for
+/// one of its groups or for a role names a host, or an Open Policy Agent policy is in use, which
+/// may name any host. Other users may change their address, as happens behind a proxy.
 pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> bool {
     if registry.context().policy.is_some() {
         return true;
     }
+
     let image = registry.context().image();
     let user = caller.principal.as_str();
     let mut acls = image.acls.by_id().values();
     let has_groups = registry.context().config.load().authorizer_groups_enable();
     let groups = caller.principal.groups();
-    let is_shared = |principal: &String| {
+    let may_include_user = |principal: &String| {
         principal.starts_with(ROLE)
             || (principal.starts_with(GROUP) && groups.is_partial())
             || groups.principals().contains(principal)
     };
+
     acls.any(|acl| {
         acl.host != "*"
             && (acl.principal == user
                 || acl.principal == "User:*"
-                || (has_groups && is_shared(&acl.principal)))
+                || (has_groups && may_include_user(&acl.principal)))
     })
 }
 
 /// The state of a running HTTP listener. It never leaves the listener's thread.
 pub(crate) struct Access {
     pub(crate) spec: HttpListenerSpec,
+    /// Identifies the listener in logs and metrics.
     name: &'static str,
     logins: Option<Logins>,
     turns: FairScheduler,
@@ -126,7 +131,7 @@ impl Access {
     /// Whether the broker is serving. Waits briefly if it is still starting.
     pub(crate) async fn is_served(&self) -> bool {
         let mut admission = self.spec.admission.clone();
-        let serving = admission.wait_for(|now| *now == Admission::Serve);
+        let serving = admission.wait_for(|admission| *admission == Admission::Serve);
         timeout(START_MAX, serving).await.is_ok_and(|served| served.is_ok())
     }
 
@@ -140,16 +145,17 @@ impl Access {
         logins.log_in(self.spec.registry.context(), credentials, address).await
     }
 
-    /// Refuses a login that is not valid any more. When its session has ended, it logs in again, as Kafka's clients do.
-    pub(crate) async fn holds(&self, login: &Login, address: IpAddr) -> Result<(), Refusal> {
+    /// Checks that `login` is still valid. If its session has expired, the stored credentials are
+    /// checked again, as when a Kafka client reauthenticates.
+    pub(crate) async fn check_login(&self, login: &Login, address: IpAddr) -> Result<(), Refusal> {
         login.renew(self.logins.as_ref(), self.spec.registry.context(), address).await
     }
 
-    /// Waits until a login is not valid any more.
-    pub(crate) async fn end_of(&self, login: &Login, address: IpAddr) {
+    /// Waits until `login` is refused. A login that merely cannot be checked for now stays valid.
+    pub(crate) async fn wait_until_invalid(&self, login: &Login, address: IpAddr) {
         loop {
-            sleep(LOOK_EVERY).await;
-            if self.holds(login, address).await == Err(Refusal::Wrong) {
+            sleep(LOGIN_CHECK_INTERVAL).await;
+            if self.check_login(login, address).await == Err(Refusal::Wrong) {
                 return;
             }
         }

@@ -14,12 +14,13 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const GRACE: Duration = Duration::from_secs(1);
 /// The memory for each byte of a body: its parsed strings, their copies, and the request to the cluster.
 const PER_BYTE: usize = 3;
-/// The memory for each JSON value, with its part of the response, and the most values that count. Lists are limited, so
-/// any further values are inside records, which are not parsed here.
+/// The memory for each JSON value, including its part of the response.
 const PER_VALUE: usize = 1 << 10;
+/// The most JSON values that count. Lists are limited, so any further values are inside records,
+/// which are not parsed here.
 const COUNTED_VALUES_MAX: usize = 16_000;
 
-/// The memory for the work on a body of so many bytes and values.
+/// Estimates the memory, in bytes, for handling a body of `bytes` bytes with `values` JSON values.
 pub(crate) fn cost(bytes: usize, values: usize) -> usize {
     PER_BYTE * bytes + PER_VALUE * values.min(COUNTED_VALUES_MAX)
 }
@@ -29,7 +30,8 @@ pub(crate) async fn wait_for(held: &mut Held, amount: usize) -> bool {
     timeout(WAIT_MAX, held.wait_for(amount)).await.is_ok()
 }
 
-async fn while_there<T>(peer: &Peer, work: impl Future<Output = T>) -> Option<T> {
+/// Runs `work`, and returns `None` if it is still unfinished `GRACE` after the client has gone.
+async fn while_connected<T>(peer: &Peer, work: impl Future<Output = T>) -> Option<T> {
     let gone = async {
         peer.gone().await;
         sleep(GRACE).await;
@@ -45,20 +47,24 @@ async fn while_there<T>(peer: &Peer, work: impl Future<Output = T>) -> Option<T>
 pub(crate) struct Ticket {
     pub(crate) share: Share,
     pub(crate) peer: Peer,
-    place: RefCell<Held>,
+    /// The request's slot among the user's concurrent requests.
+    slot: RefCell<Held>,
+    /// The memory for the raw body.
     body: Held,
+    /// The memory for the parsed body and the work on it.
     parsed: Held,
 }
 
 impl Ticket {
     /// Waits for a slot; none if the user has too many requests for too long.
     pub(crate) async fn take(share: Share, peer: Peer) -> Option<Self> {
-        let mut place = share.requests();
-        wait_for(&mut place, 1).await.then(|| {
-            let body = share.bodies();
-            let parsed = share.parsed();
-            Self { share, peer, place: RefCell::new(place), body, parsed }
-        })
+        let mut slot = share.requests();
+        if !wait_for(&mut slot, 1).await {
+            return None;
+        }
+        let body = share.bodies();
+        let parsed = share.parsed();
+        Some(Self { share, peer, slot: RefCell::new(slot), body, parsed })
     }
 
     /// Reads the body, which is JSON.
@@ -73,20 +79,21 @@ impl Ticket {
 
     /// Reserves memory for the request's work; false on a timeout or a disconnect. The body must be read already.
     pub(crate) async fn reserve(&mut self, bytes: usize) -> bool {
-        while_there(&self.peer, wait_for(&mut self.parsed, bytes)).await == Some(true)
+        while_connected(&self.peer, wait_for(&mut self.parsed, bytes)).await == Some(true)
     }
 
     /// Releases the request's concurrency slot, for a request that only waits from now on and has another limit.
-    pub(crate) fn leave_place(&self) {
-        self.place.borrow_mut().shrink_to(0);
+    pub(crate) fn release_slot(&self) {
+        self.slot.borrow_mut().shrink_to(0);
     }
 
     /// Runs `work`; none if the client disconnects first. The whole body must have been read.
     pub(crate) async fn while_wanted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        while_there(&self.peer, work).await
+        while_connected(&self.peer, work).await
     }
 
-    /// The response as a body that holds its memory until it is sent; none if there is not enough memory.
+    /// Turns `answer` into a response body that holds its memory and the request's slot until it
+    /// has been sent. Returns `None` if the user's share has too little memory for it.
     pub(crate) fn send(mut self, mut answer: Vec<u8>) -> Option<Body> {
         answer.shrink_to_fit();
         // The response to a change fits into the memory reserved for its work, so it is never lost for lack of memory.
@@ -96,6 +103,6 @@ impl Ticket {
             return None;
         }
         self.parsed.shrink_to(if is_covered { 0 } else { answer.len() });
-        Some(Body::whole(answer).holding((room, self.parsed, self.place)))
+        Some(Body::whole(answer).holding((room, self.parsed, self.slot)))
     }
 }

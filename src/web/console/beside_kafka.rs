@@ -30,6 +30,7 @@ const ASK_AGAIN_MS: Millis = 10_000;
 #[derive(Default)]
 pub(super) struct Programs(RefCell<Option<Answers>>);
 
+/// What the other brokers answered when they were asked which program they run.
 struct Answers {
     /// The brokers with their epochs. A broker that switches its program registers with a new epoch.
     brokers: Vec<(NodeId, i64)>,
@@ -37,24 +38,36 @@ struct Answers {
     valid_until_ms: Millis,
 }
 
-/// A client with the user's own login; none if all brokers run Vltava, or this user's login cannot be used.
+/// Returns a client that logs in with the user's own password, if some broker runs Kafka.
+///
+/// Returns `None` if all brokers run Vltava, or if this user's login cannot be passed on.
 pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Option<Cluster> {
     let image = node.registry.context().image();
     let now_ms = node.clock.monotonic();
-    let others: Vec<_> = image.cluster.alive_brokers().filter(|one| one.id != node.id).collect();
-    let brokers: Vec<_> = others.iter().map(|one| (one.id, one.epoch)).collect();
-    let is_current = |known: &&Answers| known.brokers == brokers && now_ms < known.valid_until_ms;
-    let known = node.programs.0.borrow().as_ref().filter(is_current).map(|known| known.has_kafka);
-    if others.is_empty() || known == Some(false) || rights_differ_by_host(&node.registry, caller) {
+    let others: Vec<_> =
+        image.cluster.alive_brokers().filter(|broker| broker.id != node.id).collect();
+    let brokers: Vec<_> = others.iter().map(|broker| (broker.id, broker.epoch)).collect();
+    let cached_has_kafka = node
+        .programs
+        .0
+        .borrow()
+        .as_ref()
+        .filter(|cached| cached.brokers == brokers && now_ms < cached.valid_until_ms)
+        .map(|cached| cached.has_kafka);
+    if others.is_empty()
+        || cached_has_kafka == Some(false)
+        || rights_differ_by_host(&node.registry, caller)
+    {
         return None;
     }
+
     let settings = settings(node, login, caller)?;
     let address = |id| {
         let endpoint = image.cluster.endpoint(id, &node.gate.listener)?;
         Some(host_port(&endpoint.host, endpoint.port))
     };
-    if known.is_none() {
-        let asking = others.iter().map(|one| is_kafka(address(one.id), settings.clone()));
+    if cached_has_kafka.is_none() {
+        let asking = others.iter().map(|broker| is_kafka(address(broker.id), settings.clone()));
         let answers = together(asking).await;
         let has_kafka = answers.contains(&Some(true));
         let valid_until_ms =
@@ -64,9 +77,12 @@ pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Opti
             return None;
         }
     }
+
     Some(Cluster::new(&address(node.id)?, settings, RETRY_MAX))
 }
 
+/// Asks the broker at `address` whether it runs Kafka. Returns `None` if it gives no answer in
+/// time.
 async fn is_kafka(address: Option<String>, settings: Settings) -> Option<bool> {
     let address = address?;
     let asking = async { identity::is_vltava(&Connection::open(&address, settings).await?).await };
@@ -79,16 +95,19 @@ fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
     let name = &node.gate.listener;
     let protocol = config.security_protocol(name)?;
     let login = if protocol.has_sasl() {
-        Some(login.password().map(|(by, user, password)| {
-            Arc::new(sasl::Login::with_password(by, user.to_owned(), password.to_owned()))
-        })?)
+        let (mechanism, user, password) = login.password()?;
+        Some(Arc::new(sasl::Login::with_password(mechanism, user.to_owned(), password.to_owned())))
     } else {
         None
     };
+
     // Without SASL, omit the node's certificate: it would authenticate the client as the node itself.
-    let is_own = |key: &str| key.starts_with("ssl.key") && !protocol.has_sasl();
-    let setting = |key: &str| config.of_listener(name, None, key).filter(|_| !is_own(key));
-    let tls = protocol.has_tls().then(|| tls::Client::load(&setting)).transpose().ok()?;
+    let setting = |key: &str| {
+        let is_omitted = key.starts_with("ssl.key") && !protocol.has_sasl();
+        if is_omitted { None } else { config.of_listener(name, None, key) }
+    };
+    let tls = if protocol.has_tls() { Some(tls::Client::load(&setting).ok()?) } else { None };
+
     let security = Security::new(Protection { tls: tls.map(Arc::new), login });
     Some(Settings {
         client_id: format!("console-{}", caller.address),

@@ -11,6 +11,7 @@ use vltava_protocol::usage::Question;
 /// The time over which rates are measured.
 const WATCH: Duration = Duration::from_secs(1);
 
+/// Lists the clients of the cluster, or of one topic, with their current rates.
 pub(super) async fn list(cluster: &mut Cluster, asked: Question) -> Result<Value, Fault> {
     Ok(usage::watch(cluster, asked.topic, WATCH).await?.json())
 }

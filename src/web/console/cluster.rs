@@ -9,31 +9,36 @@ use super::service::Node;
 use vltava_client::admin::{log_dirs, quorum};
 use vltava_client::{Cluster, healer, problems};
 use vltava_operations::health;
-use vltava_protocol::healer::Line;
 use vltava_protocol::wire::codec::Wire;
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResult;
 use vltava_security::vocabulary::Operation;
 
+/// Describes the cluster: its id, its controller, its brokers and the quorum of controllers.
 pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
     let described = cluster.describe(false, true).await?;
     let image = node.registry.context().image();
-    let brokers = described.brokers.iter().map(|one| {
-        // The response has the inter-broker addresses. Show those of the console users' listener instead.
-        let known = image.cluster.endpoint(one.broker_id, &node.gate.listener);
-        json!({
-            "id": one.broker_id,
-            "host": known.map_or(&one.host, |endpoint| &endpoint.host),
-            "port": known.map_or(one.port, |endpoint| endpoint.port.into()),
-            "rack": one.rack,
-            "fenced": one.is_fenced,
+    let brokers: Vec<_> = described
+        .brokers
+        .iter()
+        .map(|broker| {
+            // The response has the inter-broker addresses. Show those of the console users'
+            // listener instead.
+            let listener_endpoint = image.cluster.endpoint(broker.broker_id, &node.gate.listener);
+            json!({
+                "id": broker.broker_id,
+                "host": listener_endpoint.map_or(&broker.host, |endpoint| &endpoint.host),
+                "port": listener_endpoint.map_or(broker.port, |endpoint| endpoint.port.into()),
+                "rack": broker.rack,
+                "fenced": broker.is_fenced,
+            })
         })
-    });
-    let brokers: Vec<_> = brokers.collect();
+        .collect();
+
     // Tolerate an error: not every user may describe the quorum, and the broker list is useful without it.
     let quorum = quorum::describe(cluster)
         .await
-        .map_or_else(|error| Fault::from(error).to_json(), |found| found.json(2));
+        .map_or_else(|error| Fault::from(error).to_json(), |quorum| quorum.json(2));
     Ok(json!({
         "id": described.cluster_id,
         "controller": described.controller_id,
@@ -43,6 +48,8 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
     }))
 }
 
+/// Lists each broker's log directories, and the bytes of each topic summed over all its replicas.
+/// Fails only if some broker refused and no broker reported a topic.
 pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
     let mut topics: BTreeMap<String, i64> = BTreeMap::new();
     let mut brokers = Vec::new();
@@ -52,10 +59,12 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
         match dirs.map_err(Fault::from) {
             Ok(dirs) => {
                 for topic in dirs.iter().flat_map(|dir| &dir.topics) {
-                    let bytes: i64 = topic.partitions.iter().map(|one| one.partition_size).sum();
+                    let bytes: i64 =
+                        topic.partitions.iter().map(|partition| partition.partition_size).sum();
                     *topics.entry(topic.name.clone()).or_default() += bytes;
                 }
-                brokers.push(json!({"id": id, "dirs": dirs.iter().map(dir).collect::<Vec<_>>()}));
+                let dirs: Vec<_> = dirs.iter().map(dir_to_json).collect();
+                brokers.push(json!({"id": id, "dirs": dirs}));
             }
             Err(fault) => {
                 brokers.push(json!({"id": id, "error": fault.message}));
@@ -63,6 +72,7 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
             }
         }
     }
+
     match refusal {
         Some(fault) if topics.is_empty() => Err(fault),
         _ => Ok(json!({"brokers": brokers, "topics": topics})),
@@ -71,8 +81,11 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
 
 /// The problems that the brokers report.
 pub(super) async fn problems(cluster: &mut Cluster) -> Result<Value, Fault> {
-    let found = problems::of_brokers(cluster, Vec::new()).await?;
-    Ok(found.iter().map(|one| json!({"broker": one.node, "text": one.text})).collect())
+    let problems = problems::of_brokers(cluster, Vec::new()).await?;
+    Ok(problems
+        .iter()
+        .map(|problem| json!({"broker": problem.node, "text": problem.text}))
+        .collect())
 }
 
 /// The report of `vltava cluster status --json`.
@@ -82,19 +95,21 @@ pub(super) async fn health(cluster: &mut Cluster) -> Result<Value, Fault> {
 
 /// The decisions of the healer, with their reasons.
 pub(super) async fn healer(cluster: &mut Cluster) -> Result<Value, Fault> {
-    let found = healer::ask(cluster).await?;
-    let line =
-        |one: &Line| json!({"kind": one.kind.name(), "reason": one.reason, "detail": one.detail});
-    Ok(json!({"lines": found.iter().map(line).collect::<Vec<_>>()}))
+    let lines: Vec<_> = healer::ask(cluster)
+        .await?
+        .iter()
+        .map(|line| json!({"kind": line.kind.name(), "reason": line.reason, "detail": line.detail}))
+        .collect();
+    Ok(json!({"lines": lines}))
 }
 
-fn dir(dir: &DescribeLogDirsResult) -> Value {
+fn dir_to_json(dir: &DescribeLogDirsResult) -> Value {
     let partitions = || dir.topics.iter().flat_map(|topic| &topic.partitions);
     json!({
         "path": dir.log_dir,
         "error": check(dir.error_code, None).err().map(|fault| fault.message),
         "partitions": partitions().count(),
-        "bytes": partitions().map(|one| one.partition_size).sum::<i64>(),
+        "bytes": partitions().map(|partition| partition.partition_size).sum::<i64>(),
         "total": dir.total_bytes,
         "usable": dir.usable_bytes,
         "cordoned": dir.is_cordoned,
@@ -108,7 +123,7 @@ pub(super) async fn actors(cluster: &mut Cluster, node: &Node) -> Result<Value, 
         ..Default::default()
     };
     let allowed = cluster.ask(&request).await?.cluster_authorized_operations;
-    if allowed & 1 << Operation::Describe.code() == 0 {
+    if allowed & (1 << Operation::Describe.code()) == 0 {
         return Err(Fault::denied("The actors are for users who may describe the cluster."));
     }
     Ok(json!({"node": node.id, "tree": node.status.snapshot().to_json()}))

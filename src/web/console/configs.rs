@@ -20,12 +20,14 @@ enum Kind {
     Loggers = settings::LOGGERS,
 }
 
+/// The topic or broker whose settings are asked for.
 #[derive(Deserialize)]
 pub(super) struct Owner {
     r#type: Kind,
     name: String,
 }
 
+/// Changes to the settings of a topic or a broker.
 #[derive(Deserialize)]
 pub(super) struct Changes {
     r#type: Kind,
@@ -35,9 +37,9 @@ pub(super) struct Changes {
 }
 
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Owner) -> Result<Value, Fault> {
-    let found =
+    let described =
         settings::describe(cluster, asked.r#type as i8, &asked.name, Scope::Documented).await?;
-    Ok(json!({"configs": Value::from_iter(found.iter().map(|setting| setting.json(4)))}))
+    Ok(json!({"configs": Value::from_iter(described.iter().map(|setting| setting.json(4)))}))
 }
 
 pub(super) async fn alter(cluster: &mut Cluster, asked: Changes) -> Result<Value, Fault> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use super::groups::named;
+use super::groups::topic_name;
 use super::lag::{Lag, is_behind};
 use super::topics::offsets;
 use vltava_client::Cluster;
@@ -21,7 +21,7 @@ const VERSIONS: (i16, i16) = (8, 9);
 const GROUPS_AT_ONCE: usize = 200;
 
 pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
-/// All partitions, with their ends if these are known.
+/// Every partition, with its end offset if that is known.
 type Ends = BTreeMap<TopicPartition, Option<Offset>>;
 /// The offsets of the next records that each group reads.
 type Committed = BTreeMap<String, Offsets>;
@@ -36,77 +36,96 @@ pub(super) struct Counters {
 
 /// The committed offsets of all groups that the user may see.
 pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault> {
-    let mut found = BTreeMap::new();
+    let mut by_group = BTreeMap::new();
     for (coordinator, groups) in listed(cluster).await? {
         let node = cluster.node(coordinator).await?;
         let version = node.version_up_to::<OffsetFetchRequest>(VERSIONS.1)?;
         if version < VERSIONS.0 {
             return Err(Fault::unknown("The brokers are too old to report the lag of all groups."));
         }
-        for some in groups.chunks(GROUPS_AT_ONCE) {
-            let all_of = |group_id: String| OffsetFetchRequestGroup {
-                group_id,
-                topics: None,
-                ..Default::default()
-            };
-            let groups = some.iter().map(|group| all_of(group.group_id.clone())).collect();
+
+        for chunk in groups.chunks(GROUPS_AT_ONCE) {
+            // `topics: None` asks for the offsets in all topics.
+            let groups = chunk
+                .iter()
+                .map(|group| OffsetFetchRequestGroup {
+                    group_id: group.group_id.clone(),
+                    topics: None,
+                    ..Default::default()
+                })
+                .collect();
             let request = OffsetFetchRequest { groups, ..Default::default() };
             for group in node.send(&request, version).await?.groups {
-                let each =
-                    in_group(&group).filter_map(|(place, one)| Some((place, one.ok()?.offset)));
-                let known = each.filter(|(_, offset)| *offset >= 0).collect_map();
-                found.insert(group.group_id, known);
+                let offsets = in_group(&group)
+                    .filter_map(|(partition, commit)| Some((partition, commit.ok()?.offset)))
+                    .filter(|(_, offset)| *offset >= 0)
+                    .collect_map();
+                by_group.insert(group.group_id, offsets);
             }
         }
     }
-    Ok(found)
+    Ok(by_group)
 }
 
+/// Returns the current counters of the topics and groups that the user may see.
 pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
     let committed = committed(cluster).await?;
     let topics = cluster.metadata(None, false).await?.topics;
     let places = topics.iter().flat_map(|topic| {
-        let name = named(topic);
-        topic.partitions.iter().map(move |one| TopicPartition::new(name, one.partition_index))
+        let name = topic_name(topic);
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| TopicPartition::new(name, partition.partition_index))
     });
     let mut ends: Ends = places.map(|place| (place, None)).collect_map();
-    let known = offsets(cluster, ends.keys().cloned(), LATEST).await?;
-    ends.extend(known.into_iter().map(|(place, end)| (place, Some(end))));
+    let end_offsets = offsets(cluster, ends.keys().cloned(), LATEST).await?;
+    ends.extend(end_offsets.into_iter().map(|(place, end)| (place, Some(end))));
+
     let behind = behind(&ends, &committed).into_iter().cloned();
     let starts = offsets(cluster, behind, EARLIEST).await?;
     Ok(Counters::new(&ends, &starts, &committed).to_json())
 }
 
-/// Each partition of the topics in which a group has committed, with its end and the group's offset.
+/// Returns each partition of the topics in which a group has committed, with the partition's end
+/// offset and the group's committed offset.
 fn positions<'a>(
     ends: &'a Ends,
     committed: &'a Offsets,
 ) -> impl Iterator<Item = (&'a TopicPartition, Option<Offset>, Option<Offset>)> {
     let topics: BTreeSet<&str> = committed.keys().map(|place| &*place.topic).collect();
-    let all = topics.into_iter().flat_map(|topic| {
-        ends.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, PartitionId::MAX))
-    });
-    all.map(|(place, end)| (place, *end, committed.get(place).copied()))
+    topics
+        .into_iter()
+        .flat_map(|topic| {
+            ends.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, PartitionId::MAX))
+        })
+        .map(|(place, end)| (place, *end, committed.get(place).copied()))
 }
 
-/// The partitions whose starts the lags depend on. Only these are asked for, since that opens a log.
+/// Returns the partitions in which some group is behind. Only their start offsets matter for the
+/// lags, and no others are asked for, because that request opens a partition's log.
 pub(super) fn behind<'a>(ends: &'a Ends, committed: &'a Committed) -> BTreeSet<&'a TopicPartition> {
-    let all = committed.values().flat_map(|committed| positions(ends, committed));
-    let behind = all.filter(|(_, end, offset)| end.is_some_and(|end| is_behind(*offset, end)));
-    behind.map(|(place, ..)| place).collect()
+    committed
+        .values()
+        .flat_map(|committed| positions(ends, committed))
+        .filter(|(_, end, offset)| end.is_some_and(|end| is_behind(*offset, end)))
+        .map(|(place, ..)| place)
+        .collect()
 }
 
 impl Counters {
+    /// Sums the end offsets by topic, and the lags by group and topic.
     pub(super) fn new(ends: &Ends, starts: &Offsets, committed: &Committed) -> Self {
         let mut topics = BTreeMap::new();
         for (place, end) in ends {
             let sum: &mut Option<Offset> = topics.entry(place.topic.clone()).or_insert(Some(0));
             *sum = sum.zip(*end).map(|(sum, end)| sum.saturating_add(end));
         }
+
         let groups = committed.iter().map(|(group, committed)| {
             let mut lags = BTreeMap::new();
             for (place, end, offset) in positions(ends, committed) {
-                let lag = Lag::of(offset, starts.get(place).copied(), end);
+                let lag = Lag::from_offsets(offset, starts.get(place).copied(), end);
                 let sum = lags.entry(place.topic.clone()).or_insert(Some(Lag::default()));
                 *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
             }
@@ -115,6 +134,8 @@ impl Counters {
         Self { topics, groups: groups.collect_map() }
     }
 
+    /// The response to the call `counters`. `gaps` has only the lags with deleted records or with
+    /// partitions that lack a commit.
     pub(super) fn to_json(&self) -> Value {
         let mut groups = json!({});
         let mut gaps = json!({});

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::fault::Fault;
-use super::groups::named;
+use super::groups::topic_name;
 use super::topics::offsets;
 use crate::members;
 use vltava_client::Cluster;
@@ -15,57 +15,67 @@ use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::undo::WINDOW;
 
+/// The most rows that one call describes.
 const ROWS_MAX: usize = 100;
+/// The settings that the list of topics shows.
 const SHOWN: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 
+/// The names of the topics or groups that a page shows.
 #[derive(Deserialize)]
 pub(super) struct Rows {
     names: Vec<String>,
 }
 
 impl Rows {
-    fn first(&self) -> &[String] {
+    fn limited_names(&self) -> &[String] {
         &self.names[..self.names.len().min(ROWS_MAX)]
     }
 }
 
-/// The number of offsets in each topic, unknown while a partition does not answer, and its main settings.
-pub(super) async fn of_topics(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
-    let topics = cluster.metadata(Some(rows.first()), false).await?.topics;
+/// Returns each topic's main settings and its number of offsets. The number is null while one of
+/// the topic's partitions does not answer.
+pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
+    let topics = cluster.metadata(Some(rows.limited_names()), false).await?.topics;
     let places = Vec::from_iter(topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|one| TopicPartition::new(named(topic), one.partition_index))
+        topic
+            .partitions
+            .iter()
+            .map(|partition| TopicPartition::new(topic_name(topic), partition.partition_index))
     }));
     let begins = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
+
     let mut counts = BTreeMap::<&str, Option<Offset>>::new();
     for place in &places {
         let count = ends.get(place).zip(begins.get(place)).map(|(end, begin)| end - begin);
         let sum = counts.entry(&place.topic).or_insert(Some(0));
         *sum = sum.zip(count).map(|(sum, count)| sum.saturating_add(count));
     }
+
     let settings = settings::of_topics(cluster, counts.keys(), &SHOWN).await?;
-    let row = |(name, count): (&str, _)| {
+    let details = counts.into_iter().map(|(name, count)| {
         (name.to_owned(), json!({"records": count, "settings": settings.get(name)}))
-    };
-    Ok(Map::from_iter(counts.into_iter().map(row)).into())
+    });
+    Ok(Map::from_iter(details).into())
 }
 
 /// The number of members of each consumer group.
-pub(super) async fn of_groups(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
-    let mut found = Map::new();
+pub(super) async fn group_details(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
+    let mut details = Map::new();
     for group in groups::listed(cluster).await?.into_values().flatten() {
-        if rows.first().contains(&group.group_id) {
+        if rows.limited_names().contains(&group.group_id) {
             let described = members::describe(cluster, &group, false).await.ok();
-            found.insert(group.group_id, json!({"members": described.map(|it| it.members.len())}));
+            let member_count = described.map(|described| described.members.len());
+            details.insert(group.group_id, json!({"members": member_count}));
         }
     }
-    Ok(found.into())
+    Ok(details.into())
 }
 
 /// The time for which a deletion can be undone; null if the user may not read the brokers' settings.
 pub(super) async fn undo_window(cluster: &mut Cluster) -> Result<Value, Fault> {
     let broker = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
     let values = settings::values(cluster, settings::BROKER, &broker, &[WINDOW]).await.ok();
-    let ms = values.and_then(|it| it.get(WINDOW)?.as_ref()?.parse::<i64>().ok());
+    let ms = values.and_then(|values| values.get(WINDOW)?.as_ref()?.parse::<i64>().ok());
     Ok(json!({"windowMs": ms}))
 }

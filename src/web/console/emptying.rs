@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use super::topics::{CHANGE_MS, found};
+use super::topics::{CHANGE_MS, find_topic};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::delete_records_request;
 use vltava_protocol::collect::CollectMap;
@@ -18,12 +18,14 @@ pub(super) struct Asked {
     topic: String,
     /// The topic's id: another topic may have got the name while the dialog was open.
     id: String,
-    /// The end of each partition, in their order.
+    /// The end offset of each partition, as the user has confirmed it, by partition number.
     ends: Vec<Offset>,
 }
 
+/// Deletes a topic's records below the confirmed end offsets. Deletes nothing if the topic has
+/// changed since the confirmation, or if a partition has no leader.
 pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
-    let topic = found(cluster, &asked.topic).await?;
+    let topic = find_topic(cluster, &asked.topic).await?;
     if topic.topic_id.to_string() != asked.id || topic.partitions.len() != asked.ends.len() {
         return Err(Fault::wrong("The topic has changed meanwhile. Nothing is deleted."));
     }
@@ -31,18 +33,27 @@ pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
     if asked.ends.iter().any(|end| *end < 0) {
         return Err(Fault::wrong("An offset cannot be negative."));
     }
+
     let mut leaders: BTreeMap<NodeId, Vec<(TopicPartition, Offset)>> = BTreeMap::new();
     for (partition, end) in (0..).zip(&asked.ends) {
-        let missing = || format!("Partition {partition} has no leader. Nothing is deleted.");
-        let leader = cluster.leader(&asked.topic, partition);
-        let ends = leaders.entry(leader.ok_or_else(|| Fault::unavailable(missing()))?).or_default();
-        ends.push((TopicPartition::new(&asked.topic, partition), *end));
+        let Some(leader) = cluster.leader(&asked.topic, partition) else {
+            return Err(Fault::unavailable(format!(
+                "Partition {partition} has no leader. Nothing is deleted."
+            )));
+        };
+        leaders
+            .entry(leader)
+            .or_default()
+            .push((TopicPartition::new(&asked.topic, partition), *end));
     }
+
     let mut outcomes = Vec::new();
     for (leader, ends) in leaders {
         outcomes.extend(delete(cluster, leader, &ends).await);
     }
-    let all = outcomes.len();
+
+    // Report the first failure, and say how far the deletion got unless it was simply forbidden.
+    let total = outcomes.len();
     let done = outcomes.iter().flatten().count();
     let Some(mut fault) = outcomes.into_iter().find_map(Result::err) else { return Ok(json!({})) };
     if fault.code == ErrorCode::PolicyViolation.name() {
@@ -50,12 +61,13 @@ pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
             "A topic cannot be emptied while it is a mirror, or its cleanup.policy is only compact.".into();
     } else if done > 0 || fault.status != 403 {
         fault.message =
-            format!("{done} of {all} partitions are certainly emptied. {}", fault.message);
+            format!("{done} of {total} partitions are certainly emptied. {}", fault.message);
     }
     Err(fault)
 }
 
-/// The outcome for each partition of one leader.
+/// Sends DeleteRecords to one leader, and returns an outcome for each entry of `ends`. A partition
+/// counts as emptied only if its low watermark has reached the requested offset.
 async fn delete(
     cluster: &mut Cluster,
     leader: NodeId,
@@ -66,19 +78,21 @@ async fn delete(
         Ok(response) => response.topics,
         Err(error) => return vec![Err(error.into()); ends.len()],
     };
+
     let results = topics
         .iter()
         .flat_map(|topic| &topic.partitions)
-        .map(|one| (one.partition_index, one))
+        .map(|result| (result.partition_index, result))
         .collect_map();
-    let outcome = |(place, end): &(TopicPartition, Offset)| {
-        let result = results.get(&place.partition);
-        result.map_or(Ok(()), |result| check(result.error_code, None))?;
-        if result.is_some_and(|result| result.low_watermark >= *end) {
-            Ok(())
-        } else {
+    ends.iter()
+        .map(|(place, end)| {
+            if let Some(result) = results.get(&place.partition) {
+                check(result.error_code, None)?;
+                if result.low_watermark >= *end {
+                    return Ok(());
+                }
+            }
             Err(Fault::unavailable(format!("A replica of {place} may still have records.")))
-        }
-    };
-    ends.iter().map(outcome).collect()
+        })
+        .collect()
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::schemas::latest_versions;
-use super::topics::{Named, found};
+use super::topics::{Named, find_topic};
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_config::NameStrategy;
@@ -18,6 +18,7 @@ const VALUES_MAX: usize = 100_000;
 /// The most subjects that a page offers.
 const OFFERED_MAX: usize = 200;
 
+/// How the text that the user has typed becomes the bytes of a key or a value.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Encoding {
@@ -33,10 +34,11 @@ pub(super) enum Encoding {
     },
 }
 
-fn strategy(schemas: &Schemas, (topic, part): (&str, Part)) -> NameStrategy {
+/// Returns the topic's subject name strategy for its keys or its values.
+fn strategy(schemas: &Schemas, topic: &str, part: Part) -> NameStrategy {
     let image = schemas.source.registry.context().image();
     let [key, value] =
-        image.configs.topic(topic).map_or([NameStrategy::Topic; 2], |it| strategies(it));
+        image.configs.topic(topic).map_or([NameStrategy::Topic; 2], |configs| strategies(configs));
     if part == Part::Key { key } else { value }
 }
 
@@ -46,26 +48,28 @@ pub(super) async fn offered(
     Named { topic }: Named,
     schemas: Option<&Schemas>,
 ) -> Result<Value, Fault> {
-    found(cluster, &topic).await?;
+    find_topic(cluster, &topic).await?;
     let mut offered = json!({"key": [], "value": []});
     let Some(schemas) = schemas else { return Ok(offered) };
+
     for part in [Part::Key, Part::Value] {
-        let prefix = match strategy(schemas, (&topic, part)) {
+        let prefix = match strategy(schemas, &topic, part) {
             NameStrategy::Record => String::new(),
             NameStrategy::TopicRecord => format!("{topic}-"),
             NameStrategy::Topic => {
-                offered[part.name()] = own(schemas, &part.subject(&topic)).await;
+                offered[part.name()] = latest_version_as_list(schemas, &part.subject(&topic)).await;
                 continue;
             }
         };
-        let all = latest_versions(schemas, &prefix).await?;
-        offered[part.name()] = json!(all[..all.len().min(OFFERED_MAX)]);
+        let versions = latest_versions(schemas, &prefix).await?;
+        offered[part.name()] = json!(versions[..versions.len().min(OFFERED_MAX)]);
     }
     Ok(offered)
 }
 
-/// The latest version of a subject as a list. If the registry does not tell, the entry has its `error`.
-async fn own(schemas: &Schemas, subject: &str) -> Value {
+/// Returns a list with the latest version of `subject`, or an empty list if there is no such
+/// subject. If the registry refuses to answer, the entry has its `error`.
+async fn latest_version_as_list(schemas: &Schemas, subject: &str) -> Value {
     match schemas.version(subject, -1).await {
         Ok(latest) => {
             let kind = latest["schemaType"].as_str().unwrap_or("AVRO");
@@ -95,14 +99,20 @@ pub(super) async fn sample(schemas: &Schemas, asked: Sampled) -> Result<Value, F
     Ok(json!({"text": format!("{sample:#}")}))
 }
 
-/// The bytes of a key or a value. It becomes text only by choice, or if the topic certainly has no subject.
+/// Encodes typed `text` as the key or the value of a record for `topic`. `None` stays null.
+///
+/// The text is sent as it is only if the user chose so, or if the topic certainly has no subject.
+/// Any other failure of the registry is an error, so that a topic with a schema gets no plain text.
 pub(super) async fn encode(
     schemas: Option<&Schemas>,
-    (topic, part): (&str, Part),
+    topic: &str,
+    part: Part,
     encoding: Encoding,
     text: Option<String>,
 ) -> Result<Option<Vec<u8>>, Fault> {
-    let (Some(text), name) = (text, part.name()) else { return Ok(None) };
+    let Some(text) = text else { return Ok(None) };
+    let name = part.name();
+
     let (schemas, subject, version, message) = match (encoding, schemas) {
         (Encoding::Text, _) | (Encoding::Topic, None) => return Ok(Some(text.into_bytes())),
         (Encoding::Schema { .. }, None) => {
@@ -112,7 +122,7 @@ pub(super) async fn encode(
             (schemas, subject, version, message)
         }
         (Encoding::Topic, Some(schemas)) => {
-            if strategy(schemas, (topic, part)) != NameStrategy::Topic {
+            if strategy(schemas, topic, part) != NameStrategy::Topic {
                 let why = format!("This topic has a subject for each type of {name}: choose one.");
                 return Err(Fault::wrong(why));
             }
@@ -123,6 +133,7 @@ pub(super) async fn encode(
             }
         }
     };
+
     let naming = Naming::Subject(subject.clone());
     let choice = Choice::Version(version);
     let writer = schemas
@@ -132,6 +143,7 @@ pub(super) async fn encode(
             let message = format!("The {name} cannot be encoded by {subject}: {refusal}");
             Fault { message, ..refusal.into() }
         })?;
+
     if values_in(text.as_bytes()) > VALUES_MAX {
         return Err(Fault::too_large(format!("The {name} has more than {VALUES_MAX} values.")));
     }

@@ -83,7 +83,7 @@ impl From<ClientError> for Fault {
         let message = crate::message_of(&error);
         match error {
             ClientError::Api(error) => {
-                Self { status: status(error.code), code: error.code.name(), message }
+                Self { status: http_status(error.code), code: error.code.name(), message }
             }
             ClientError::Timeout(_) => Self { status: 504, code: "TIMEOUT", message },
             _ => Self { status: 502, code: "UNREACHABLE", message },
@@ -91,7 +91,7 @@ impl From<ClientError> for Fault {
     }
 }
 
-fn status(code: ErrorCode) -> u16 {
+fn http_status(code: ErrorCode) -> u16 {
     match code {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed

@@ -42,6 +42,7 @@ pub(super) struct FieldSearch<'a> {
     topic: &'a str,
     part: Part,
     schemas: Option<&'a Schemas>,
+    /// The keys or values of the current reading that wait to be decoded, by their schema.
     collected: RefCell<HashMap<SchemaId, Vec<Encoded>>>,
     /// The bytes of all encoded records of this reading, also of those that did not fit.
     collected_bytes: Cell<usize>,
@@ -52,11 +53,19 @@ pub(super) struct FieldSearch<'a> {
 impl<'a> FieldSearch<'a> {
     pub(super) fn new(
         field: Field,
-        (topic, part): (&'a str, Part),
+        topic: &'a str,
+        part: Part,
         schemas: Option<&'a Schemas>,
     ) -> Self {
-        let (collected, collected_bytes, skipped) = Default::default();
-        Self { field, topic, part, schemas, collected, collected_bytes, skipped }
+        Self {
+            field,
+            topic,
+            part,
+            schemas,
+            collected: RefCell::default(),
+            collected_bytes: Cell::default(),
+            skipped: RefCell::default(),
+        }
     }
 
     /// The reason why some records were not searched, if there were any.
@@ -64,23 +73,29 @@ impl<'a> FieldSearch<'a> {
         self.skipped.into_inner()
     }
 
-    /// Reads the ranges, and keeps the matches in them as `shown` has them. Returns false, and uses none of the budget,
-    /// if `may_shrink` and the ranges have too much to decode at once: then they must be tried shorter.
+    /// Reads `stretches`, and keeps the matching records in them, rendered by `render`. The bytes
+    /// of the first reading are subtracted from `budget`.
+    ///
+    /// Returns false, and uses none of the budget, if `may_shrink` is set and the ranges have too
+    /// much to decode at once. The caller must then try shorter ranges.
     pub(super) async fn read(
         &self,
         cluster: &mut Cluster,
-        (stretches, may_shrink): (&mut Vec<Stretch>, bool),
-        shown: &dyn Fn(PartitionId, &Record<'_>) -> Value,
+        stretches: &mut Vec<Stretch>,
+        may_shrink: bool,
+        render: &dyn Fn(PartitionId, &Record<'_>) -> Value,
         budget: &mut usize,
     ) -> Result<bool, Fault> {
-        let whole = *budget;
+        let initial_budget = *budget;
+
+        // The first reading matches plain JSON at once, and collects what has a schema.
         let mut left = *budget;
         let show = |partition, record: &Record<'_>| {
             let collect = |id, header: Option<&[u8]>, data: &[u8]| {
                 self.collect(id, (partition, record.offset), header, data);
                 false
             };
-            self.wants(record, collect).then(|| shown(partition, record))
+            self.wants(record, collect).then(|| render(partition, record))
         };
         read(cluster, self.topic, stretches, &show, &mut left).await?;
         let collected = self.collected.take();
@@ -91,22 +106,28 @@ impl<'a> FieldSearch<'a> {
             self.skip("too many large ones at once: choose a partition");
         }
         *budget = left;
+
+        // The second reading gets the whole records, in the partitions where a decoded record
+        // matches.
         let matches = self.decode(collected).await?;
-        let partitions: BTreeSet<PartitionId> = matches.iter().map(|place| place.0).collect();
-        let (again, done): (Vec<_>, Vec<_>) =
-            take(stretches).into_iter().partition(|one| partitions.contains(&one.partition));
+        let partitions: BTreeSet<PartitionId> =
+            matches.iter().map(|(partition, _)| *partition).collect();
+        let (again, done): (Vec<_>, Vec<_>) = take(stretches)
+            .into_iter()
+            .partition(|stretch| partitions.contains(&stretch.partition));
         let mut again: Vec<_> = again.iter().map(Stretch::again).collect();
         let show = |partition, record: &Record<'_>| {
             let is_match = matches.contains(&(partition, record.offset));
-            self.wants(record, |_, _, _| is_match).then(|| shown(partition, record))
+            self.wants(record, |_, _, _| is_match).then(|| render(partition, record))
         };
-        left = whole;
+        left = initial_budget;
         read(cluster, self.topic, &mut again, &show, &mut left).await?;
         *stretches = done.into_iter().chain(again).collect();
         Ok(true)
     }
 
-    /// Whether a record has the field. `encoded` answers for one with a schema.
+    /// Returns whether a record has the field. For a key or value with a schema, `encoded` decides:
+    /// it gets the schema id, the header with that id, if any, and the bytes.
     fn wants(
         &self,
         record: &Record<'_>,
@@ -127,6 +148,7 @@ impl<'a> FieldSearch<'a> {
         }
     }
 
+    /// Keeps a key or value for decoding, unless this reading has collected too many bytes.
     fn collect(&self, id: SchemaId, place: Place, header: Option<&[u8]>, data: &[u8]) {
         let bytes = RECORD_BYTES + header.map_or(0, <[u8]>::len) + data.len();
         self.collected_bytes.set(self.collected_bytes.get() + bytes);
@@ -137,11 +159,13 @@ impl<'a> FieldSearch<'a> {
         }
     }
 
+    /// Notes that some records were not searched. Only the first reason is kept.
     fn skip(&self, why: &str) {
         self.skipped.borrow_mut().get_or_insert_with(|| why.to_owned());
     }
 
-    /// The places of the encoded records that have the field. One schema is in memory at a time.
+    /// Decodes the collected records on a worker thread, and returns the places of those that have
+    /// the field. One schema is in memory at a time.
     async fn decode(
         &self,
         collected: HashMap<SchemaId, Vec<Encoded>>,
@@ -154,29 +178,30 @@ impl<'a> FieldSearch<'a> {
                 self.skip(&refusal.message);
                 continue;
             }
+
             let field = self.field.clone();
             let topic = self.topic.to_owned();
             let part = self.part;
             let searching = move |job: &Job| {
-                let mut found = Vec::new();
+                let mut matching = Vec::new();
                 let mut skipped = None;
                 for Encoded { place, header, data } in records {
                     if job.is_over() {
-                        return (found, Some("they take too long to decode".to_owned()));
+                        return (matching, Some("they take too long to decode".to_owned()));
                     }
                     match readers.decode((&topic, part), header.as_deref(), &data, Style::Readable)
                     {
-                        Ok(one) if field.is_in(one.value.to_string().as_bytes()) => {
-                            found.push(place)
+                        Ok(decoded) if field.is_in(decoded.value.to_string().as_bytes()) => {
+                            matching.push(place)
                         }
                         Ok(_) => {}
                         Err(refusal) => skipped = Some(refusal.message),
                     }
                 }
-                (found, skipped)
+                (matching, skipped)
             };
-            let (found, skipped) = schemas.source.work(searching).await?;
-            matches.extend(found);
+            let (matching, skipped) = schemas.source.work(searching).await?;
+            matches.extend(matching);
             if let Some(why) = skipped {
                 self.skip(&why);
             }

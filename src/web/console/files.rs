@@ -70,24 +70,27 @@ static FILES: &[File] = files! {
     "/actors.js", SCRIPT, "actors.js";
 };
 
-/// The hashes of the files, by which a browser knows whether its copy is still good.
+/// The `ETag` of each entry of `FILES`: a hash by which a browser knows whether its copy is
+/// current.
 static TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let tag = |file: &File| {
-        let hash = digest(&SHA256, file.text.as_bytes());
-        format!("\"{}\"", URL_SAFE_NO_PAD.encode(&hash.as_ref()[..12]))
-    };
-    FILES.iter().map(tag).collect()
+    FILES
+        .iter()
+        .map(|file| {
+            let hash = digest(&SHA256, file.text.as_bytes());
+            format!("\"{}\"", URL_SAFE_NO_PAD.encode(&hash.as_ref()[..12]))
+        })
+        .collect()
 });
 
-/// The file that a browser asks for.
+/// Responds with the file that a browser asks for, or with 304 if its cached copy is current.
 pub(super) fn page(request: &Head) -> Reply {
-    let Some(at) = FILES.iter().position(|file| file.path == request.path) else {
+    let Some(index) = FILES.iter().position(|file| file.path == request.path) else {
         return Reply::text(404, "there is no such page\n");
     };
-    let file = &FILES[at];
-    let tag = TAGS[at].clone();
-    let is_known = request.header("If-None-Match").is_some_and(|known| known.contains(&tag));
-    let (status, text) = if is_known { (304, "") } else { (200, file.text) };
+    let file = &FILES[index];
+    let tag = TAGS[index].clone();
+    let is_cached = request.header("If-None-Match").is_some_and(|tags| tags.contains(&tag));
+    let (status, text) = if is_cached { (304, "") } else { (200, file.text) };
     let body = text.as_bytes().to_vec();
     Reply { status, content_type: file.content_type, body, tag: Some(tag), cookie: None }
 }

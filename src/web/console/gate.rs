@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::access::logins::{asks, is_secured, mechanisms};
+use crate::access::logins::{authenticates_clients, is_secured, mechanisms};
 use vltava_config::{Config, Listener};
 use vltava_network::http::Url;
 use vltava_network::sasl::Mechanism;
@@ -48,7 +48,7 @@ impl Gate {
         let mechanisms = mechanisms(config, listener);
         Self {
             listener: listener.name.clone(),
-            takes_passwords: mechanisms.iter().any(|one| WITH_PASSWORDS.contains(one)),
+            takes_passwords: mechanisms.iter().any(|mechanism| WITH_PASSWORDS.contains(mechanism)),
             takes_tokens: mechanisms.contains(&Mechanism::OAuthBearer),
             provider: None,
         }
@@ -60,34 +60,42 @@ impl Gate {
     }
 }
 
-/// The listener that authenticates the console's users: that of `console.broker.listener`, else the first with
-/// passwords, else the first with tokens, else, if none authenticates, the first one. With single sign-on, tokens
-/// come before passwords.
+/// Chooses the listener that authenticates the console's users.
+///
+/// That is `console.broker.listener` if set, else the first listener with passwords, else the first
+/// with tokens. With single sign-on, tokens come before passwords. If no listener authenticates its
+/// clients, the first one is used.
 ///
 /// # Errors
 /// The message says which setting to change.
 pub fn listener(config: &Config) -> Result<&Listener, String> {
-    let all: Vec<&Listener> = config.broker_listeners().collect();
-    let first = |fits: fn(&Gate) -> bool| all.iter().find(|one| fits(&Gate::new(config, one)));
+    let listeners: Vec<&Listener> = config.broker_listeners().collect();
+
     let named = config.console_broker_listener();
     if !named.is_empty() {
-        let found =
-            all.iter().find(|one| one.name.eq_ignore_ascii_case(named)).copied().ok_or_else(
-                || format!("console.broker.listener={named} is not a listener of this broker"),
-            )?;
-        return if Gate::new(config, found).needs_login() || !asks(config, found) {
-            Ok(found)
-        } else {
-            Err(format!("console.broker.listener={named} has no users with passwords or tokens"))
+        let Some(&listener) =
+            listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(named))
+        else {
+            return Err(format!(
+                "console.broker.listener={named} is not a listener of this broker"
+            ));
         };
+        if !Gate::new(config, listener).needs_login() && authenticates_clients(config, listener) {
+            return Err(format!(
+                "console.broker.listener={named} has no users with passwords or tokens"
+            ));
+        }
+        return Ok(listener);
     }
-    let passwords = first(|gate| gate.takes_passwords);
-    let tokens = first(|gate| gate.takes_tokens);
+
+    let passwords = listeners.iter().find(|listener| Gate::new(config, listener).takes_passwords);
+    let tokens = listeners.iter().find(|listener| Gate::new(config, listener).takes_tokens);
     let has_sign_on = !config.console_oidc_issuer_url().is_empty();
     let with_users = if has_sign_on { tokens.or(passwords) } else { passwords.or(tokens) };
-    match with_users.or(all.first().filter(|_| !is_secured(config))) {
-        Some(found) => Ok(found),
-        None if all.is_empty() => Err("console.listener is for brokers".to_owned()),
+    let without_users = if is_secured(config) { None } else { listeners.first() };
+    match with_users.or(without_users) {
+    Some(listener) => Ok(listener),
+    None if listeners.is_empty() => Err("console.listener is for brokers".to_owned()),
         None => Err("console.listener needs a listener whose users have passwords (PLAIN, SCRAM-SHA-256 or \
                      SCRAM-SHA-512) or tokens (OAUTHBEARER). Add one, or name a listener without users in \
                      console.broker.listener"

@@ -24,7 +24,7 @@ pub(super) struct Named {
 }
 
 /// The name of a topic in metadata.
-pub(super) fn named(topic: &MetadataResponseTopic) -> &str {
+pub(super) fn topic_name(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_deref().unwrap_or_default()
 }
 
@@ -44,24 +44,29 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(json!({"groups": groups}))
 }
 
+/// Describes a group: its members, and its committed offset, lag and owner in each partition of
+/// the topics that it has committed in or is assigned.
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
     let group = &*asked.group;
-    let (coordinator, found) = members::find(cluster, group).await?;
-    let Group { state, assignor, members, .. } = members::describe(cluster, &found, true).await?;
+    let (coordinator, listed) = members::find(cluster, group).await?;
+    let Group { state, assignor, members, .. } = members::describe(cluster, &listed, true).await?;
     let committed = committed(cluster, group, None).await?;
+
     let assigned = members.iter().flat_map(Member::partitions);
     let mut places: BTreeSet<_> = committed.keys().cloned().chain(assigned).collect();
     // The other partitions of these topics count too: a member may have ended before its first commit there.
     for topic in topics::refresh(cluster, &places).await? {
-        let all = topic.partitions.iter().map(|one| one.partition_index);
-        places.extend(all.map(|partition| TopicPartition::new(named(&topic), partition)));
+        let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
+        places
+            .extend(partitions.map(|partition| TopicPartition::new(topic_name(&topic), partition)));
     }
+
     let starts = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
     let rows = places.iter().map(|place| {
-        let offset = committed.get(place).map(|one| one.offset);
+        let offset = committed.get(place).map(|commit| commit.offset);
         let end = ends.get(place).copied();
-        let lag = Lag::of(offset, starts.get(place).copied(), end);
+        let lag = Lag::from_offsets(offset, starts.get(place).copied(), end);
         let owner = members.iter().find(|member| member.owns(place));
         json!({
             "topic": place.topic,
@@ -75,23 +80,23 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
     });
     Ok(json!({
         "group": group,
-        "type": found.group_type,
+        "type": listed.group_type,
         "state": state,
         "coordinator": coordinator,
         "assignor": assignor,
-        "members": members.iter().map(shown).collect::<Vec<_>>(),
+        "members": members.iter().map(member_to_json).collect::<Vec<_>>(),
         "offsets": rows.collect::<Vec<_>>(),
     }))
 }
 
 /// The answer of `vltava why lag`, after a watch that is short enough for a page.
 pub(super) async fn explain(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
-    let (_, found) = members::find(cluster, &asked.group).await?;
-    let group = members::describe(cluster, &found, true).await?;
+    let (_, listed) = members::find(cluster, &asked.group).await?;
+    let group = members::describe(cluster, &listed, true).await?;
     Ok(Box::pin(why::lag(cluster, &group, Duration::ZERO..=Duration::from_secs(1))).await?.json())
 }
 
-fn shown(member: &Member) -> Value {
+fn member_to_json(member: &Member) -> Value {
     json!({
         "id": member.id,
         "client": member.client_id,

@@ -25,8 +25,9 @@ pub(super) fn check_host(request: &Head, names: &[String]) -> Result<(), Fault> 
 /// Refuses a call that a page of another origin has made.
 pub(super) fn check_origin(request: &Head, names: &[String]) -> Result<(), Fault> {
     // For a foreign page's request with this content type a browser sends a CORS preflight, which is never granted.
-    let is_json =
-        request.header("Content-Type").is_some_and(|it| it.starts_with("application/json"));
+    let is_json = request
+        .header("Content-Type")
+        .is_some_and(|content_type| content_type.starts_with("application/json"));
     let refusal = "Only the console's own pages may ask this.";
     match request.origin() {
         _ if is_json && request.is_from_own_page(names) => Ok(()),
@@ -39,11 +40,12 @@ pub(super) fn check_origin(request: &Head, names: &[String]) -> Result<(), Fault
 
 /// The value of a cookie. A proxy that speaks HTTP/2 to the browser may pass each on in a header of its own.
 pub(super) fn cookie<'a>(request: &'a Head, name: &str) -> Option<&'a str> {
-    let mut all = request
+    request
         .headers("Cookie")
         .flat_map(|line| line.split(';'))
-        .filter_map(|one| one.split_once('='));
-    all.find(|(known, _)| known.trim() == name).map(|(_, value)| value.trim())
+        .filter_map(|pair| pair.split_once('='))
+        .find(|(cookie_name, _)| cookie_name.trim() == name)
+        .map(|(_, value)| value.trim())
 }
 
 #[cfg(test)]

@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use super::counters::Counters;
 use vltava_protocol::types::{Millis, Offset};
 
+/// How long a sample is kept.
 const KEPT_MS: Millis = 60 * 60 * 1000;
 /// Beyond this size the oldest samples are dropped, so that the plots get shorter but stay right.
 const BYTES_MAX: usize = 16 << 20;
 /// The memory of a series besides its names and its changes.
 const SERIES_BYTES: usize = 200;
 
-/// A topic's records, or with a group that group's lag in the topic.
+/// Names a series: `(None, topic)` for a topic's records, `(Some(group), topic)` for a group's lag.
 type Name = (Option<String>, String);
 /// The time from which a counter has a value; none while it is unknown. A counter that stays the same takes no room.
 type Change = (Millis, Option<Offset>);
@@ -35,13 +36,16 @@ pub(super) struct Asked {
 }
 
 impl History {
-    /// Adds a sample. Without `has_lags` its groups are unknown.
+    /// Adds a sample, and drops those that are too old. `has_lags` is false if the coordinators did
+    /// not answer, so that `counters` lacks the groups.
     pub(super) fn add(&mut self, now_ms: Millis, counters: Counters, has_lags: bool) {
         let records = counters.topics.into_iter().map(|(topic, sum)| ((None, topic), sum));
         let lags = counters.groups.into_iter().flat_map(|(group, lags)| {
             lags.into_iter()
-                .map(move |(topic, lag)| ((Some(group.clone()), topic), lag.map(|it| it.records)))
+                .map(move |(topic, lag)| ((Some(group.clone()), topic), lag.map(|lag| lag.records)))
         });
+
+        // A series that the sample lacks belongs to a deleted topic or group, and is dropped.
         let mut old = std::mem::take(&mut self.series);
         for (name, value) in records.chain(lags) {
             let mut changes = old.remove(&name).unwrap_or_default();
@@ -51,9 +55,13 @@ impl History {
             }
             self.series.insert(name, changes);
         }
-        self.series.extend(old.into_iter().filter(|((group, _), _)| group.is_some() && !has_lags));
+        // Unless the lags are merely unknown this time.
+        if !has_lags {
+            self.series.extend(old.into_iter().filter(|((group, _), _)| group.is_some()));
+        }
+
         self.samples.push_back((now_ms, has_lags));
-        while self.samples.front().is_some_and(|(at, _)| now_ms - at > KEPT_MS)
+        while self.samples.front().is_some_and(|(time_ms, _)| now_ms - time_ms > KEPT_MS)
             || self.bytes() > BYTES_MAX
         {
             self.drop_oldest();
@@ -61,41 +69,52 @@ impl History {
     }
 
     fn bytes(&self) -> usize {
-        let each = self.series.iter().map(|((group, topic), changes)| {
-            let names = group.as_ref().map_or(0, String::len) + topic.len();
-            SERIES_BYTES + names + changes.capacity() * size_of::<Change>()
-        });
-        each.sum()
+        self.series
+            .iter()
+            .map(|((group, topic), changes)| {
+                let names = group.as_ref().map_or(0, String::len) + topic.len();
+                SERIES_BYTES + names + changes.capacity() * size_of::<Change>()
+            })
+            .sum()
     }
 
+    /// Drops the oldest sample. Each series keeps the change that is in effect at the next sample.
     fn drop_oldest(&mut self) {
         self.samples.pop_front();
         let Some((oldest, _)) = self.samples.front() else { return self.series.clear() };
         for changes in self.series.values_mut() {
-            changes.drain(..changes.partition_point(|(at, _)| at <= oldest).saturating_sub(1));
+            changes
+                .drain(..changes.partition_point(|(since, _)| since <= oldest).saturating_sub(1));
             changes.shrink_to_fit();
         }
     }
 
-    /// The points of a plot, each with its age in ms. `visible` is the user's answer to `counters`.
+    /// Returns the points of a plot, each as its age in ms and its value, which is the sum of the
+    /// series asked for. `visible` is the user's own response to `counters`: series that it lacks
+    /// are left out, because the user may not see them.
     pub(super) fn points(&self, asked: &Asked, visible: &Value, now_ms: Millis) -> Value {
         let (kind, only) = match asked.series.split_once(':') {
             Some((kind, name)) => (kind, Some(name)),
             None => (&*asked.series, None),
         };
         let is_lag = kind == "lag";
-        let is_part = |(group, topic): &Name| {
-            let topics = group.as_ref().map_or(&visible["topics"], |it| &visible["groups"][it]);
-            group.is_some() == is_lag
-                && only.is_none_or(|only| only == group.as_ref().unwrap_or(topic))
-                && topics.get(topic).is_some()
-        };
-        let parts: Vec<_> = self.series.iter().filter(|(name, _)| is_part(name)).collect();
-        let point = |(at, has_lags): &(Millis, bool)| {
+        let parts: Vec<_> = self
+            .series
+            .iter()
+            .filter(|((group, topic), _)| {
+                let visible_topics =
+                    group.as_ref().map_or(&visible["topics"], |group| &visible["groups"][group]);
+                group.is_some() == is_lag
+                    && only.is_none_or(|only| only == group.as_ref().unwrap_or(topic))
+                    && visible_topics.get(topic).is_some()
+            })
+            .collect();
+
+        let point = |(time_ms, has_lags): &(Millis, bool)| {
             let mut values = parts
                 .iter()
                 .filter_map(|(_, changes)| {
-                    changes[..changes.partition_point(|(since, _)| since <= at)].last()
+                    changes[..changes.partition_point(|(since, _)| since <= time_ms)].last()
                 })
                 .map(|(_, value)| *value)
                 .peekable();
@@ -104,7 +123,8 @@ impl History {
                 return None;
             }
             let sum = values.try_fold(0, |sum: Offset, value| Some(sum.saturating_add(value?)));
-            Some(json!([now_ms - at, sum.filter(|_| *has_lags || !is_lag)]))
+            let sum = if is_lag && !has_lags { None } else { sum };
+            Some(json!([now_ms - time_ms, sum]))
         };
         json!({"points": self.samples.iter().filter_map(point).collect::<Value>()})
     }

@@ -14,8 +14,10 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// None if an offset that matters is unknown. `start` matters only for a group that [`is_behind`].
-    pub(super) fn of(
+    /// Computes the lag in one partition from the group's committed offset and the partition's
+    /// start and end offsets. Returns `None` if an offset that matters is unknown. `start` matters
+    /// only for a group that [`is_behind`].
+    pub(super) fn from_offsets(
         committed: Option<Offset>,
         start: Option<Offset>,
         end: Option<Offset>,
@@ -54,7 +56,8 @@ mod tests {
     #[test]
     fn deleted_records_and_missing_commits_are_told_apart() {
         let lag = |committed, start, end| {
-            Lag::of(committed, start, end).map(|it| (it.records, it.deleted, it.uncommitted))
+            Lag::from_offsets(committed, start, end)
+                .map(|it| (it.records, it.deleted, it.uncommitted))
         };
         assert_eq!(lag(Some(10), Some(0), Some(100)), Some((90, 0, 0)));
         assert_eq!(lag(Some(10), Some(60), Some(100)), Some((40, 50, 0)));

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::field_search::FieldSearch;
-use super::records::{Filter, Within, shown, shown_framed};
+use super::records::{Filter, Within, render_record, render_with_framing};
 use super::schemas::decode;
 use super::stretch::{Direction, Show, Stretch, read};
-use super::topics::{found, offsets};
+use super::topics::{find_topic, offsets};
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
@@ -24,6 +24,7 @@ use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::Part;
 
+/// The most records that one search returns.
 const RECORDS_MAX: usize = 50;
 /// A search reads no more bytes than this, unless it has to start again with shorter ranges.
 const BYTES_MAX: usize = 64 << 20;
@@ -35,6 +36,7 @@ const SEARCHED_AT_ONCE: i64 = 2_000;
 /// How many partitions are read together.
 const PARTITIONS_MAX: usize = 250;
 
+/// Where a search starts.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Origin {
@@ -69,6 +71,7 @@ pub(super) struct Search {
 }
 
 impl Search {
+    /// Returns the search for a field, or `None` if this is a search in the raw bytes.
     fn by_field<'a>(
         &'a self,
         schemas: Option<&'a Schemas>,
@@ -80,85 +83,99 @@ impl Search {
             Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
         };
         let field = Field::new(self.field.trim(), &self.find).map_err(Fault::too_large)?;
-        Ok(Some(FieldSearch::new(field, (self.topic.as_str(), part), schemas)))
+        Ok(Some(FieldSearch::new(field, &self.topic, part, schemas)))
     }
 }
 
-/// The first and the next offset of each partition.
+/// The start offset and the end offset of each partition.
 type Bounds = BTreeMap<PartitionId, (Offset, Offset)>;
 
-async fn bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, Fault> {
-    let topic = found(cluster, &asked.topic).await?;
-    let all = topic.partitions.iter().map(|one| one.partition_index);
-    let chosen: Vec<_> =
-        all.filter(|one| asked.partition.is_none_or(|only| only == *one)).collect();
+/// Returns the bounds of the partitions to search. Partitions that do not answer are left out.
+async fn fetch_bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, Fault> {
+    let topic = find_topic(cluster, &asked.topic).await?;
+    let chosen: Vec<_> = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.partition_index)
+        .filter(|partition| asked.partition.is_none_or(|only| only == *partition))
+        .collect();
     if chosen.len() > PARTITIONS_MAX {
         return Err(Fault::wrong(format!("Choose one of the {} partitions.", chosen.len())));
     }
-    let places = || chosen.iter().map(|one| TopicPartition::new(&asked.topic, *one));
+
+    let places = || chosen.iter().map(|partition| TopicPartition::new(&asked.topic, *partition));
     let begins = offsets(cluster, places(), EARLIEST).await?;
     let ends = offsets(cluster, places(), LATEST).await?;
-    let both = places()
-        .filter_map(|place| Some((place.partition, (*begins.get(&place)?, *ends.get(&place)?))));
-    let both: Bounds = both.collect_map();
-    if both.is_empty() {
-        Err(Fault::unknown("No partition of the topic can be read."))
-    } else {
-        Ok(both)
+    let bounds: Bounds = places()
+        .filter_map(|place| Some((place.partition, (*begins.get(&place)?, *ends.get(&place)?))))
+        .collect_map();
+    if bounds.is_empty() {
+        return Err(Fault::unknown("No partition of the topic can be read."));
     }
+    Ok(bounds)
 }
 
-/// Where the search begins in each partition, and its direction.
-async fn start(
+/// Returns the direction of the search, and the offset at which it begins in each partition.
+async fn starting_point(
     cluster: &mut Cluster,
     asked: &Search,
     bounds: &Bounds,
 ) -> Result<(Direction, BTreeMap<PartitionId, Offset>), Fault> {
-    let times = match asked.from {
+    let offsets_at_time = match asked.from {
         Origin::Time => {
-            let places = bounds.keys().map(|one| TopicPartition::new(&asked.topic, *one));
+            let places =
+                bounds.keys().map(|partition| TopicPartition::new(&asked.topic, *partition));
             offsets(cluster, places, asked.at).await?
         }
         _ => BTreeMap::new(),
     };
-    let edge = |partition: PartitionId, (begin, end): (Offset, Offset)| {
+
+    let mut edges = BTreeMap::new();
+    for (&partition, &(begin, end)) in bounds {
         let wanted = match asked.from {
             Origin::Oldest => begin,
             Origin::Offset => asked.at,
             Origin::Time => {
-                let since = times.get(&TopicPartition::new(&asked.topic, partition));
+                // The offset is −1 if there is no record since that time.
+                let since = offsets_at_time.get(&TopicPartition::new(&asked.topic, partition));
                 since.copied().filter(|offset| *offset >= 0).unwrap_or(end)
             }
             Origin::Newest => end,
             Origin::Before | Origin::After => asked.edges.get(&partition).copied().unwrap_or(end),
         };
-        wanted.clamp(begin, end.max(begin))
-    };
+        edges.insert(partition, wanted.clamp(begin, end.max(begin)));
+    }
+
     let direction = match asked.from {
         Origin::Newest | Origin::Before => Direction::Back,
         _ => Direction::Forth,
     };
-    Ok((direction, bounds.iter().map(|(one, bounds)| (*one, edge(*one, *bounds))).collect_map()))
+    Ok((direction, edges))
 }
 
+/// Searches a topic in rounds, each of which reads the next range of offsets in every partition,
+/// until there are enough records, the byte budget is spent, or the partitions are exhausted.
+///
+/// The response has the `records`, the offsets `before` and `after` what was read, from which the
+/// page can continue, and `over` if nothing is left in this direction.
 pub(super) async fn search(
     cluster: &mut Cluster,
     asked: Search,
     schemas: Option<&Schemas>,
 ) -> Result<Value, Fault> {
-    let shown = if schemas.is_some() { shown_framed } else { shown };
+    let render = if schemas.is_some() { render_with_framing } else { render_record };
     let filter = Filter::new(&asked.find, asked.within)?;
     let by_field = asked.by_field(schemas)?;
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
-    let bounds = bounds(cluster, &asked).await?;
-    let (direction, first) = start(cluster, &asked, &bounds).await?;
-    let each = limit.div_ceil(bounds.len());
-    let least = if filter.is_set() || by_field.is_some() {
-        SEARCHED_AT_ONCE / bounds.len() as i64
-    } else {
-        1
-    };
-    let mut span = least.max(each as i64);
+    let bounds = fetch_bounds(cluster, &asked).await?;
+    let (direction, first) = starting_point(cluster, &asked, &bounds).await?;
+
+    // `span` is the number of offsets that a round reads in each partition. `edges` has the offset
+    // at which each partition continues.
+    let per_partition = limit.div_ceil(bounds.len());
+    let is_filtered = filter.is_set() || by_field.is_some();
+    let span_min = if is_filtered { SEARCHED_AT_ONCE / bounds.len() as i64 } else { 1 };
+    let mut span = span_min.max(per_partition as i64);
     let mut span_max = i64::MAX;
     let mut edges = first.clone();
     let mut records = Vec::new();
@@ -167,28 +184,35 @@ pub(super) async fn search(
         let mut stretches: Vec<_> = edges
             .iter()
             .filter_map(|(partition, edge)| {
-                let stretch = direction.next(*edge, *bounds.get(partition)?, span);
-                (!stretch.is_empty()).then(|| Stretch::new(*partition, stretch, direction, each))
+                let range = direction.next(*edge, *bounds.get(partition)?, span);
+                (!range.is_empty())
+                    .then(|| Stretch::new(*partition, range, direction, per_partition))
             })
             .collect();
         if stretches.is_empty() {
             break;
         }
-        let listed = |at, record: &Record<'_>| shown(&asked.topic, at, record, LISTED_BYTES);
+
+        let listed =
+            |partition, record: &Record<'_>| render(&asked.topic, partition, record, LISTED_BYTES);
         if let Some(search) = &by_field {
-            if !search.read(cluster, (&mut stretches, span > 1), &listed, &mut budget).await? {
+            if !search.read(cluster, &mut stretches, span > 1, &listed, &mut budget).await? {
+                // There was too much to decode at once.
                 span = (span / 4).max(1);
                 span_max = span;
                 continue;
             }
         } else {
-            let show = |at, record: &Record<'_>| filter.wants(record).then(|| listed(at, record));
+            let show = |partition, record: &Record<'_>| {
+                filter.wants(record).then(|| listed(partition, record))
+            };
             read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
         }
         for stretch in stretches {
             edges.insert(stretch.partition, stretch.edge());
             records.extend(stretch.into_records());
         }
+
         // A backward search passes only whole ranges. If none fits into the budget, it would never advance.
         if budget == 0 && span > 1 && edges == first {
             span = (span / 16).max(1);
@@ -198,6 +222,7 @@ pub(super) async fn search(
         // Widen the next offset range: transactions and compaction leave gaps without records.
         span = span.saturating_mul(4).min(span_max);
     }
+
     let (before, after) = match direction {
         Direction::Back => (&edges, &first),
         Direction::Forth => (&first, &edges),
@@ -222,13 +247,14 @@ pub(super) struct Place {
     offset: Offset,
 }
 
-/// The record at a place as `show` has it, or the `error` of its batch.
+/// Reads the record at `place` and renders it with `show`. If its batch cannot be read, the result
+/// has the `error` instead.
 pub(super) async fn read_one(
     cluster: &mut Cluster,
     place: &Place,
     show: &Show<'_>,
 ) -> Result<Value, Fault> {
-    found(cluster, &place.topic).await?;
+    find_topic(cluster, &place.topic).await?;
     let range = place.offset..place.offset.saturating_add(1);
     let mut stretches = vec![Stretch::new(place.partition, range, Direction::Forth, 1)];
     let mut budget = BYTES_MAX;
@@ -237,14 +263,15 @@ pub(super) async fn read_one(
     record.ok_or_else(|| Fault::unknown("There is no record at this offset."))
 }
 
+/// Returns one record with up to `WHOLE_BYTES` of each of its parts, decoded by its schemas.
 pub(super) async fn whole(
     cluster: &mut Cluster,
     asked: &Place,
     schemas: Option<&Schemas>,
 ) -> Result<Value, Fault> {
-    let shown = if schemas.is_some() { shown_framed } else { shown };
+    let render = if schemas.is_some() { render_with_framing } else { render_record };
     let show =
-        |partition, record: &Record<'_>| Some(shown(&asked.topic, partition, record, WHOLE_BYTES));
+        |partition, record: &Record<'_>| Some(render(&asked.topic, partition, record, WHOLE_BYTES));
     let record = read_one(cluster, asked, &show).await?;
     let Some(schemas) = schemas else { return Ok(record) };
     Ok(decode(schemas, &asked.topic, vec![record], WHOLE_BYTES).await?.pop().unwrap_or_default())

@@ -8,7 +8,7 @@ use vltava_client::Cluster;
 use vltava_client::mirrors::{self, Action, questions};
 use vltava_protocol::mirrors::link::BOOTSTRAP;
 use vltava_protocol::mirrors::questions::BrokersQuestion;
-use vltava_protocol::mirrors::state::{Described, Status};
+use vltava_protocol::mirrors::state::Described;
 
 /// A change of one mirrored topic.
 #[derive(Deserialize)]
@@ -17,12 +17,12 @@ pub(super) struct Change {
     action: String,
 }
 
-fn topic(one: &Described) -> Value {
-    let partition = |status: &Status| {
+fn topic_to_json(described: &Described) -> Value {
+    let partitions = described.partitions.iter().map(|status| {
         let stop = status.stored.stop.as_ref();
         json!({
             "partition": status.partition,
-            "state": status.state(one.mirror.phase).name(),
+            "state": status.state(described.mirror.phase).name(),
             "leader": status.leader,
             "sourceEnd": status.source_end.or(stop.and_then(|stop| stop.source_end)),
             "end": status.end,
@@ -31,13 +31,13 @@ fn topic(one: &Described) -> Value {
             "problem": status.stored.failure.as_ref().or(status.problem.as_ref()),
             "stoppedAt": stop.map(|stop| stop.at.offset),
         })
-    };
+    });
     json!({
-        "topic": one.topic,
-        "phase": one.mirror.phase.name(),
-        "writers": one.mirror.writers(),
-        "inOrder": one.mirror.is_in_order,
-        "partitions": one.partitions.iter().map(partition).collect::<Vec<_>>(),
+        "topic": described.topic,
+        "phase": described.mirror.phase.name(),
+        "writers": described.mirror.writers(),
+        "inOrder": described.mirror.is_in_order,
+    "partitions": partitions.collect::<Vec<_>>(),
     })
 }
 
@@ -47,30 +47,34 @@ async fn link_sync(cluster: &mut Cluster, link: &str) -> Value {
         Ok(status) => status,
         Err(error) => return json!({"error": error.to_string()}),
     };
-    let parts = status.parts.iter().map(|(part, it)| {
+    let parts = status.parts.iter().map(|(part, round)| {
         json!({
             "part": part.name(),
-            "at": it.at,
-            "seen": it.seen,
-            "copied": it.copied,
-            "skipped": it.skipped,
-            "problem": it.problem,
+            "at": round.at,
+            "seen": round.seen,
+            "copied": round.copied,
+            "skipped": round.skipped,
+            "problem": round.problem,
         })
     });
     json!({"parts": parts.collect::<Vec<_>>()})
 }
 
+/// Lists the links to other clusters, each with its mirrored topics and the state of its sync.
 pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     let links = mirrors::list(cluster).await?;
     let topics =
         if links.is_empty() { Vec::new() } else { mirrors::describe(cluster, None).await? };
     let mut rows = Vec::new();
     for link in &links {
-        let own: Vec<_> =
-            topics.iter().filter(|it| it.mirror.link == link.name).map(topic).collect();
+        let link_topics: Vec<_> = topics
+            .iter()
+            .filter(|topic| topic.mirror.link == link.name)
+            .map(topic_to_json)
+            .collect();
         let source = link.get(BOOTSTRAP);
         let link_sync = link_sync(cluster, &link.name).await;
-        rows.push(json!({"name": link.name, "source": source, "copier": link_sync, "topics": own}));
+        rows.push(json!({"name": link.name, "source": source, "copier": link_sync, "topics": link_topics}));
     }
     let notes = questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().remarks;
     Ok(json!({"mirrors": rows, "notes": notes}))

@@ -36,6 +36,7 @@ pub(super) struct Question {
 }
 
 impl Question {
+    /// Returns the resource that is asked about, or `None` for all resources whose ACLs apply.
     fn resource(&self) -> Result<Option<(ResourceType, &str)>, Fault> {
         let Some(word) = &self.resource_type else { return Ok(None) };
         match ResourceType::from_name(word) {
@@ -52,7 +53,8 @@ impl Question {
     }
 }
 
-/// Answers those who may list the ACLs.
+/// Explains what a principal may do: its groups, its roles, and the authorizer's decision for each
+/// operation on each resource. Only a user who may list the ACLs gets an answer.
 pub(super) async fn describe(
     cluster: &mut Cluster,
     asked: &Question,
@@ -65,11 +67,12 @@ pub(super) async fn describe(
     let authorizer = Authorizer::of(&context.config.load())
         .ok_or_else(|| Fault::unknown("No ACLs decide on this broker."))?;
     let resource = asked.resource()?;
+
     let names = asked.groups.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
     let given = Principal::of(&asked.principal);
     let given = match given.as_str().strip_prefix(GROUP) {
         // A group has its roles only as a group of a login.
-        Some(own) => given.clone().in_groups(Groups::new([own]).map_err(Fault::wrong)?),
+        Some(group) => given.clone().in_groups(Groups::new([group]).map_err(Fault::wrong)?),
         None => given.clone().in_groups(Groups::new(names).map_err(Fault::wrong)?),
     };
     let (login, refusal) = with_directory(given, node).await?;
@@ -78,27 +81,29 @@ pub(super) async fn describe(
     let host = asked.host.as_deref().unwrap_or(WILDCARD);
     let membership = authorizer.membership(&image, &login, host);
     let subject = Subject { principal: login.as_str(), host, membership: membership.as_ref() };
-    let judge = Judge { authorizer: &authorizer, image: &image, subject };
-    let patterns: BTreeSet<_> = judge
+    let decider = SubjectAuthorizer { authorizer: &authorizer, image: &image, subject };
+
+    let patterns: BTreeSet<_> = decider
         .acls()
         .filter(|acl| acl.bound_role().is_none())
         .map(|acl| (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type))
         .collect();
     let resources: Vec<Value> = match resource {
-        Some((kind, name)) => vec![judge.resource(kind, name, LITERAL)],
+        Some((kind, name)) => vec![decider.resource(kind, name, LITERAL)],
         None => (patterns.iter().take(RESOURCES_MAX))
             .filter_map(|&(kind, name, pattern)| {
-                Some(judge.resource(ResourceType::from_code(kind)?, name, pattern))
+                Some(decider.resource(ResourceType::from_code(kind)?, name, pattern))
             })
             .collect(),
     };
+
     let roles = membership
         .iter()
-        .flat_map(|it| it.roles())
+        .flat_map(|membership| membership.roles())
         .map(|(role, holder)| json!({"role": role, "through": holder}));
-    let hosts: BTreeSet<_> = judge.acls().map(|acl| acl.host.as_str()).collect();
-    let hosts = hosts.into_iter().filter(|one| *one != WILDCARD).take(RESOURCES_MAX);
-    let anything = judge.decide(ResourceType::Any, "", Operation::All);
+    let hosts: BTreeSet<_> = decider.acls().map(|acl| acl.host.as_str()).collect();
+    let hosts = hosts.into_iter().filter(|host| *host != WILDCARD).take(RESOURCES_MAX);
+    let rule_without_acls = decider.decide(ResourceType::Any, "", Operation::All);
     Ok(json!({
         "principal": login.as_str(),
         "groups": Value::from_iter(login.groups().names()),
@@ -106,22 +111,25 @@ pub(super) async fn describe(
         "refusal": refusal,
         "roles": Value::from_iter(roles),
         "hosts": Value::from_iter(hosts),
-        "isSuperUser": anything == Rule::SuperUser,
-        "allowsEveryone": anything == Rule::DefaultAllow,
+        "isSuperUser": rule_without_acls == Rule::SuperUser,
+        "allowsEveryone": rule_without_acls == Rule::DefaultAllow,
         "resources": resources,
         "isCut": resource.is_none() && patterns.len() > RESOURCES_MAX,
     }))
 }
 
-/// The user with the groups that a login would get from the directory server, and the reason if that would refuse it.
+/// Adds the groups that a login of `user` would get from the directory server. The second result is
+/// the reason why the directory would refuse that login, if it would.
 async fn with_directory(
     user: Principal,
     node: &Node,
 ) -> Result<(Principal, Option<String>), Fault> {
     let security = node.users.as_ref().and_then(|users| users());
-    let Some(security) = security.filter(|_| user.kind() == Principal::USER) else {
+    let Some(security) = security else { return Ok((user, None)) };
+    if user.kind() != Principal::USER {
         return Ok((user, None));
-    };
+    }
+
     match security.member(user.clone(), false).await {
         Ok(member) => Ok((member.principal, None)),
         Err(failure) if failure.is_temporary => {
@@ -132,13 +140,13 @@ async fn with_directory(
 }
 
 /// The authorizer, for one subject and one state of the ACLs.
-struct Judge<'a> {
+struct SubjectAuthorizer<'a> {
     authorizer: &'a Authorizer,
     image: &'a Image,
     subject: Subject<'a>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> SubjectAuthorizer<'a> {
     /// The ACLs for the subject, its groups and its roles, from any host.
     fn acls(&self) -> impl Iterator<Item = &'a Acl> + use<'a> {
         let subject = self.subject;
@@ -152,13 +160,16 @@ impl<'a> Judge<'a> {
         self.authorizer.decide(self.image, self.subject, Action { operation, resource_type, name })
     }
 
-    /// The decision for each operation on a resource, or on the names of a pattern that have no ACLs of their own.
+    /// Returns the decision for each operation on a resource. For a prefix or a wildcard, these are
+    /// the decisions for matching names that have no ACLs of their own.
     fn resource(&self, kind: ResourceType, name: &str, pattern: i8) -> Value {
         let example = match (kind, pattern) {
             (ResourceType::Cluster, _) if name == WILDCARD => CLUSTER_NAME.to_owned(),
+            // A name with the prefix that is not the prefix itself, which may have literal ACLs.
             (_, PREFIXED) => format!("{name}\0"),
             _ => name.to_owned(),
         };
+
         let decisions = kind.operations().iter().map(|operation| {
             let rule = self.decide(kind, &example, *operation);
             let (has_acl, reason) = match rule {
@@ -175,6 +186,7 @@ impl<'a> Judge<'a> {
                 "through": self.subject.through(&rule),
             })
         });
+
         json!({
             "resourceType": kind.spelled(),
             "patternType": if pattern == PREFIXED { "Prefixed" } else { "Literal" },

@@ -28,6 +28,7 @@ const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// The limit for a record's key, value and headers together in a list, as a multiple of the limit for one of them.
 const LISTED_PARTS: usize = 16;
+/// The limit for a record's key, value and headers together in the view of one record.
 const SHOWN_BYTES_MAX: usize = 17 << 20;
 /// The longest text to search for. Its compiled pattern takes hundreds of times as much memory.
 const TEXT_BYTES_MAX: usize = 10_000;
@@ -55,9 +56,14 @@ impl Filter {
         if text.len() > TEXT_BYTES_MAX {
             return Err(Fault::too_large(format!("A search has at most {TEXT_BYTES_MAX} bytes.")));
         }
-        let pattern = || RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
-        let text = (!text.is_empty()).then(pattern).transpose();
-        text.map(|text| Self { text, within }).map_err(|error| Fault::wrong(error.to_string()))
+        if text.is_empty() {
+            return Ok(Self { text: None, within });
+        }
+        let pattern = RegexBuilder::new(&regex::escape(text))
+            .case_insensitive(true)
+            .build()
+            .map_err(|error| Fault::wrong(error.to_string()))?;
+        Ok(Self { text: Some(pattern), within })
     }
 
     pub(super) const fn is_set(&self) -> bool {
@@ -84,31 +90,36 @@ pub(super) fn piece(bytes: &[u8], bytes_max: usize) -> Value {
 }
 
 /// The format of a key or a value, apart from schemas. A page cannot tell it from the first bytes.
-fn format_of(bytes: &[u8]) -> &'static str {
-    let is_control = |byte: &u8| byte.is_ascii_control() && !b"\t\n\r".contains(byte);
-    match str::from_utf8(bytes).ok().filter(|_| !bytes.iter().any(is_control)) {
-        None => "binary",
-        Some("") => "empty",
-        Some(text)
-            if text.trim_start().starts_with(['{', '['])
-                && serde_json::from_str::<IgnoredAny>(text).is_ok() =>
-        {
-            "JSON"
-        }
-        Some(_) => "text",
+fn detect_format(bytes: &[u8]) -> &'static str {
+    let Ok(text) = str::from_utf8(bytes) else { return "binary" };
+    if bytes.iter().any(|byte| byte.is_ascii_control() && !b"\t\n\r".contains(byte)) {
+        "binary"
+    } else if text.is_empty() {
+        "empty"
+    } else if text.trim_start().starts_with(['{', '['])
+        && serde_json::from_str::<IgnoredAny>(text).is_ok()
+    {
+        "JSON"
+    } else {
+        "text"
     }
 }
 
-/// As [`shown`]. A key or a value that may have a schema also gets all of its bytes, for `schemas::decode`.
-pub(super) fn shown_framed(
+/// Renders a record like [`render_record`]. A key or a value that may have a schema also gets all
+/// of its bytes in the field `framed`, which `schemas::decode` takes out again.
+pub(super) fn render_with_framing(
     topic: &str,
     partition: PartitionId,
     record: &Record<'_>,
     bytes_max: usize,
 ) -> Value {
-    let mut shown = shown(topic, partition, record, bytes_max);
+    let mut shown = render_record(topic, partition, record, bytes_max);
     // Skip internal topics: the coordinators' keys also begin with a 0, and would look like the framing of a schema.
-    for part in [Part::Key, Part::Value].into_iter().filter(|_| !topic.starts_with("__")) {
+    if topic.starts_with("__") {
+        return shown;
+    }
+
+    for part in [Part::Key, Part::Value] {
         if let Some((header, data)) = framed(record, part)
             && Frame::read(header, data).is_ok()
         {
@@ -117,25 +128,27 @@ pub(super) fn shown_framed(
                 continue;
             }
             shown[part.name()]["framed"] =
-                json!([header.map(|it| STANDARD.encode(it)), STANDARD.encode(data)]);
+                json!([header.map(|header| STANDARD.encode(header)), STANDARD.encode(data)]);
         }
     }
     shown
 }
 
-/// A record with at most `bytes_max` of its key, its value and each header, and a limit for their sum.
-pub(super) fn shown(
+/// Renders a record as JSON, with at most `bytes_max` bytes of its key, its value and each header.
+/// The sum is limited too, and the parts that come last are cut first.
+pub(super) fn render_record(
     topic: &str,
     partition: PartitionId,
     record: &Record<'_>,
     bytes_max: usize,
 ) -> Value {
-    let mut left = SHOWN_BYTES_MAX.min(LISTED_PARTS * bytes_max);
+    let mut bytes_left = SHOWN_BYTES_MAX.min(LISTED_PARTS * bytes_max);
     let mut piece = |bytes: Option<&[u8]>| {
-        let shown = bytes?.len().min(bytes_max).min(left);
-        left -= shown;
-        Some(piece(bytes?, shown))
+        let length = bytes?.len().min(bytes_max).min(bytes_left);
+        bytes_left -= length;
+        Some(piece(bytes?, length))
     };
+
     let headers = record.headers.take(HEADERS_MAX);
     json!({
         "partition": partition,
@@ -143,24 +156,25 @@ pub(super) fn shown(
         "timestamp": record.timestamp,
         "key": piece(record.key),
         "value": piece(record.value),
-        "headers": headers.map(|one| json!([header_name(one.key), piece(one.value)])).collect::<Vec<_>>(),
+        "headers": headers.map(|header| json!([header_name(header.key), piece(header.value)])).collect::<Vec<_>>(),
         "headerCount": record.headers.len(),
-        "formats": {"key": record.key.map(format_of), "value": record.value.map(format_of)},
+        "formats": {"key": record.key.map(detect_format), "value": record.value.map(detect_format)},
         "masked": is_masked(record),
-        "decoded": decoded(topic, record),
+    "decoded": decode_internal(topic, record),
     })
 }
 
 /// The name of a header, with `\xNN` for each byte that is not UTF-8, and `…` where it is cut.
 fn header_name(bytes: &[u8]) -> String {
     let (shown, rest) = bytes.split_at(bytes.len().min(HEADER_NAME_BYTES_MAX));
-    let parts =
-        shown.utf8_chunks().map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()));
+    let parts = shown
+        .utf8_chunks()
+        .map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii()));
     parts.collect::<String>() + if rest.is_empty() { "" } else { "…" }
 }
 
 /// Decodes a record of a coordinator's internal topic.
-fn decoded(topic: &str, record: &Record<'_>) -> Option<Value> {
+fn decode_internal(topic: &str, record: &Record<'_>) -> Option<Value> {
     let parts = || {
         let value = record.value.map(Bytes::copy_from_slice);
         Some((Bytes::copy_from_slice(record.key?), value))
@@ -215,7 +229,7 @@ mod tests {
     #[test]
     fn long_values_are_cut_and_say_so() {
         with_record(|record| {
-            let value = shown("t", 3, record, 5);
+            let value = render_record("t", 3, record, 5);
             assert_eq!(value["value"], json!({"size": 11, "data": "SGVsbG8="}));
             assert_eq!(value["headers"], json!([["trace", {"size": 3, "data": "VC0x"}]]));
             assert_eq!((&value["partition"], &value["decoded"]), (&json!(3), &Value::Null));
@@ -226,7 +240,7 @@ mod tests {
     fn a_format_is_judged_by_all_bytes() {
         let all: [&[u8]; 7] = [b"", b" [1]\n", b"{\"a\":", b"12", b"a\tb", b"a\0", b"\xff"];
         assert_eq!(
-            all.map(format_of),
+            all.map(detect_format),
             ["empty", "JSON", "text", "text", "text", "binary", "binary"]
         );
     }
@@ -240,7 +254,7 @@ mod tests {
         let batch = split(&bytes).next().expect("there is one").expect("it is whole");
         let payload = batch.payload(1 << 20).expect("it unpacks");
         let record = payload.records().next().expect("there is one").expect("it is whole");
-        assert!(shown("t", 0, &record, 2_048).to_string().len() < 60_000);
+        assert!(render_record("t", 0, &record, 2_048).to_string().len() < 60_000);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use super::topics::{found, offsets};
+use super::topics::{find_topic, offsets};
 use crate::members;
 use vltava_client::Cluster;
 use vltava_client::admin::topics;
@@ -41,7 +41,8 @@ pub(super) struct Asked {
     apply: bool,
 }
 
-/// The offset to commit, within the partition's bounds.
+/// Returns the offset to commit, clamped to the partition's bounds. `old` is the committed offset,
+/// and `since` is the first offset since the time `at`, for a reset to a time.
 fn target(
     to: Target,
     at: i64,
@@ -60,6 +61,8 @@ fn target(
     wanted.clamp(begin, end.max(begin))
 }
 
+/// Computes a group's new offsets, commits them if `apply` is set, and returns the old and the new
+/// offsets. A group with members is refused. Partitions whose bounds are unknown are left out.
 pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     if let Ok((_, group)) = members::find(cluster, &asked.group).await
         && !group.group_state.eq_ignore_ascii_case("empty")
@@ -69,11 +72,15 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
             Some("The group has members. Stop them first.".to_owned()),
         )?;
     }
+
     let old = committed(cluster, &asked.group, None).await?;
     let mut places: Vec<TopicPartition> = match &asked.topic {
         Some(name) => {
-            let partitions = found(cluster, name).await?.partitions;
-            partitions.iter().map(|one| TopicPartition::new(name, one.partition_index)).collect()
+            let partitions = find_topic(cluster, name).await?.partitions;
+            partitions
+                .iter()
+                .map(|partition| TopicPartition::new(name, partition.partition_index))
+                .collect()
         }
         None => {
             topics::refresh(cluster, old.keys()).await?;
@@ -81,6 +88,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
         }
     };
     places.retain(|place| asked.partition.is_none_or(|only| place.partition == only));
+
     let begins = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
     let since = match asked.to {
@@ -88,26 +96,29 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
         _ => BTreeMap::new(),
     };
     // A failed search for the time must not pass for "no record since then", which moves the group to the end.
-    if let Some(place) = ends.keys().find(|it| asked.to == Target::Time && !since.contains_key(it))
+    if asked.to == Target::Time
+        && let Some(place) = ends.keys().find(|place| !since.contains_key(place))
     {
         return Err(Fault::unavailable(format!(
             "{place} has not told its offset at that time. Try again."
         )));
     }
+
     let new: BTreeMap<_, _> = places
         .into_iter()
         .filter_map(|place| {
             let bounds = (*begins.get(&place)?, *ends.get(&place)?);
-            let old = old.get(&place).map(|one| one.offset);
+            let old = old.get(&place).map(|commit| commit.offset);
             let offset = target(asked.to, asked.at, old, bounds, since.get(&place).copied());
             Some((place, offset))
         })
         .collect_map();
+
     if asked.apply && !new.is_empty() {
         commit(cluster, &asked.group, &Committer::default(), &new).await?;
     }
     let rows = new.iter().map(|(place, offset)| {
-        let old = old.get(place).map(|one| one.offset);
+        let old = old.get(place).map(|commit| commit.offset);
         json!({"topic": place.topic, "partition": place.partition, "old": old, "new": offset})
     });
     Ok(json!({"offsets": rows.collect::<Vec<_>>()}))

@@ -40,38 +40,40 @@ impl Acl {
     }
 }
 
-/// The ACL of words and texts in the order of [`acl::Acl::new`].
+/// Builds an ACL. `words` are the resource type, the pattern type, the operation and the
+/// permission. `texts` are the resource name, the principal and the host.
 fn parsed(words: [&str; 4], texts: [&str; 3]) -> Result<acl::Acl, Fault> {
     let unknown = |word| Fault::wrong(format!("{word:?} is not a valid value in an ACL"));
     let codes = vocabulary::codes(words).map_err(unknown)?;
     Ok(acl::Acl::new(codes, texts.map(str::to_owned)))
 }
 
-pub(super) async fn acls(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
-    let shown = |acl: acl::Acl| {
-        let [resource, pattern, operation, permission] = vocabulary::spelled(acl.codes());
-        json!({
-            "role": acl.bound_role().map(|name| format!("{ROLE}{name}")),
-            "resourceType": resource,
-            "patternType": pattern,
-            "name": acl.resource_name,
-            "principal": acl.principal,
-            "host": acl.host,
-            "operation": operation,
-            "permission": permission,
-        })
-    };
-    let acls = acls::all(cluster).await?.map(|all| Value::from_iter(all.into_iter().map(shown)));
-    let has_groups = node.registry.context().config.load().authorizer_groups_enable();
-    let presets = Value::from_iter(PRESETS.iter().map(preset));
-    Ok(
-        json!({"acls": acls, "policy": node.registry.context().policy.is_some(), "hasGroups": has_groups, "presets": presets}),
-    )
+fn acl_to_json(acl: &acl::Acl) -> Value {
+    let [resource, pattern, operation, permission] = vocabulary::spelled(acl.codes());
+    json!({
+        "role": acl.bound_role().map(|name| format!("{ROLE}{name}")),
+        "resourceType": resource,
+        "patternType": pattern,
+        "name": acl.resource_name,
+        "principal": acl.principal,
+        "host": acl.host,
+        "operation": operation,
+        "permission": permission,
+    })
 }
 
-fn preset(preset: &Preset) -> Value {
+/// Lists the ACLs, and the presets from which a page can create more.
+pub(super) async fn acls(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
+    let acls = acls::all(cluster).await?.map(|acls| Value::from_iter(acls.iter().map(acl_to_json)));
+    let has_groups = node.registry.context().config.load().authorizer_groups_enable();
+    let presets = Value::from_iter(PRESETS.iter().map(preset_to_json));
+    let has_policy = node.registry.context().policy.is_some();
+    Ok(json!({"acls": acls, "policy": has_policy, "hasGroups": has_groups, "presets": presets}))
+}
+
+fn preset_to_json(preset: &Preset) -> Value {
     let grants = preset.grants.iter().map(|(kind, operations)| {
-        let operations: Vec<_> = operations.iter().map(|one| one.spelled()).collect();
+        let operations: Vec<_> = operations.iter().map(|operation| operation.spelled()).collect();
         json!({"resourceType": kind.spelled(), "operations": operations})
     });
     json!({"name": preset.name, "isForAll": preset.is_for_all, "grants": Value::from_iter(grants)})
@@ -92,7 +94,7 @@ pub(super) struct Grant {
 pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result<Value, Fault> {
     let preset = presets::find(&asked.preset).map_err(Fault::wrong)?;
     let wrong = |why: &str| Fault::wrong(format!("{} {why}.", preset.name));
-    let is_granted = |named: &String| preset.grants.iter().any(|(it, _)| it.spelled() == named);
+    let is_granted = |named: &String| preset.grants.iter().any(|(kind, _)| kind.spelled() == named);
     if preset.is_for_all != asked.names.is_empty() {
         return Err(wrong(if preset.is_for_all {
             "is for the whole cluster: name no resource"
@@ -103,7 +105,8 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
     if let Some(kind) = asked.names.keys().find(|named| !is_granted(named)) {
         return Err(wrong(&format!("allows nothing on a {kind}")));
     }
-    let mut all = Vec::new();
+
+    let mut new_acls = Vec::new();
     for (kind, operations) in preset.grants {
         let (pattern, name) = match (kind, asked.names.get(kind.spelled())) {
             (_, None) if !preset.is_for_all => continue,
@@ -114,10 +117,10 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
         for operation in *operations {
             let words =
                 [kind.spelled(), pattern.unwrap_or("Literal"), operation.spelled(), "Allow"];
-            all.push(parsed(words, [name, asked.principal.as_str(), WILDCARD])?);
+            new_acls.push(parsed(words, [name, asked.principal.as_str(), WILDCARD])?);
         }
     }
-    cluster.call(&acls::create_request(all)).await?;
+    cluster.call(&acls::create_request(new_acls)).await?;
     Ok(json!({}))
 }
 
@@ -140,8 +143,8 @@ pub(super) struct User {
 }
 
 fn mechanism(user: &User) -> Result<Mechanism, Fault> {
-    let known = Mechanism::from_name(&user.mechanism);
-    known.ok_or_else(|| Fault::wrong("The mechanism is SCRAM-SHA-256 or SCRAM-SHA-512."))
+    Mechanism::from_name(&user.mechanism)
+        .ok_or_else(|| Fault::wrong("The mechanism is SCRAM-SHA-256 or SCRAM-SHA-512."))
 }
 
 pub(super) async fn users(cluster: &mut Cluster) -> Result<Value, Fault> {
@@ -152,7 +155,7 @@ pub(super) async fn users(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(json!({"users": users.collect::<Vec<_>>()}))
 }
 
-/// Adds a user, or gives one another password. The brokers get only its salted hash.
+/// Adds a user, or changes a user's password. The brokers get only its salted hash.
 pub(super) async fn set_user(cluster: &mut Cluster, asked: User) -> Result<Value, Fault> {
     if asked.password.is_empty() {
         return Err(Fault::wrong(ErrorCode::UnacceptableCredential.message()));

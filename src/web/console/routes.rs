@@ -13,16 +13,17 @@ use super::{
 use crate::local_registry::Schemas;
 use vltava_client::{Cluster, events};
 
-/// Answers a call with the rights of the user that `cluster` acts for. `known` has that user's schemas, if the
-/// cluster has a registry.
+/// Answers the call `name` with the rights of the user that `cluster` acts for. `user_schemas` is
+/// that user's view of the schema registry, or `None` if the cluster has no registry.
 pub(super) async fn answer(
     name: &str,
     cluster: &mut Cluster,
     body: &[u8],
     node: &Node,
-    known: Option<&Schemas>,
+    user_schemas: Option<&Schemas>,
 ) -> Result<Value, Fault> {
-    let registry = || known.ok_or_else(|| Fault::unknown("This cluster has no schema registry."));
+    let registry =
+        || user_schemas.ok_or_else(|| Fault::unknown("This cluster has no schema registry."));
     match name {
         "cluster" => brokers::describe(cluster, node).await,
         "disks" => brokers::disks(cluster).await,
@@ -33,7 +34,7 @@ pub(super) async fn answer(
         "actors" => brokers::actors(cluster, node).await,
         "topics" => topics::list(cluster).await,
         "topic" => topics::describe(cluster, &read(body)?).await,
-        "topic-details" => details::of_topics(cluster, &read(body)?).await,
+        "topic-details" => details::topic_details(cluster, &read(body)?).await,
         "undo-window" => details::undo_window(cluster).await,
         "topic-create" => topics::create(cluster, read(body)?).await,
         "topic-delete" => topics::delete(cluster, read(body)?).await,
@@ -41,17 +42,17 @@ pub(super) async fn answer(
         "topic-empty" => emptying::empty(cluster, &read(body)?).await,
         "configs" => configs::describe(cluster, &read(body)?).await,
         "configs-alter" => configs::alter(cluster, read(body)?).await,
-        "messages" => messages::search(cluster, read(body)?, known).await,
-        "message" => messages::whole(cluster, &read(body)?, known).await,
-        "message-send" => sending::send(cluster, read(body)?, known, node.clock.now()).await,
+        "messages" => messages::search(cluster, read(body)?, user_schemas).await,
+        "message" => messages::whole(cluster, &read(body)?, user_schemas).await,
+        "message-send" => sending::send(cluster, read(body)?, user_schemas, node.clock.now()).await,
         "message-send-again" => sending::send_again(cluster, &read(body)?, node.clock.now()).await,
-        "message-schemas" => encoding::offered(cluster, read(body)?, known).await,
+        "message-schemas" => encoding::offered(cluster, read(body)?, user_schemas).await,
         "message-sample" => encoding::sample(registry()?, read(body)?).await,
-        "schemas" => schemas::list(known).await,
+        "schemas" => schemas::list(user_schemas).await,
         "subject" => schemas::subject(registry()?, read(body)?).await,
         "schema" => schemas::version(registry()?, read(body)?).await,
         "schema-owners" => schemas::owners(registry()?, read(body)?).await,
-        "masks" => schemas::masks(known, read(body)?).await,
+        "masks" => schemas::masks(user_schemas, read(body)?).await,
         "schema-check" => schemas::check(registry()?, read(body)?).await,
         "schema-register" => schema_changes::register(registry()?, read(body)?).await,
         "schema-delete" => schema_changes::delete(registry()?, read(body)?).await,
@@ -59,7 +60,7 @@ pub(super) async fn answer(
         "groups" => groups::list(cluster).await,
         "group" => groups::describe(cluster, &read(body)?).await,
         "group-why" => groups::explain(cluster, &read(body)?).await,
-        "group-details" => details::of_groups(cluster, &read(body)?).await,
+        "group-details" => details::group_details(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,
         "group-delete" => groups::delete(cluster, &read(body)?).await,
         // The user's counters decide which part of the history the user gets.
@@ -96,7 +97,7 @@ pub(super) fn bytes_max(name: &str) -> usize {
     }
 }
 
-/// The memory that a call may need besides that for its body.
+/// The bytes of memory that the call `name` may need besides those for its body.
 pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"

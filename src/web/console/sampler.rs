@@ -21,18 +21,22 @@ use vltava_client::{Cluster, Route, Settings};
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, TopicPartition, host_port};
 use vltava_requests::api::context::Context;
 
-/// The pause between two samples grows with the node's age, so that a new node has a plot soon.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// The pause between two samples grows with the node's age within these bounds, so that a new node
+/// has a plot soon.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A console samples at its full pace for so long after somebody has looked at a plot.
 const WATCHED_FOR: Duration = Duration::from_secs(3_600);
 /// The time limit of each question to the brokers.
 const ASKING_MAX: Duration = Duration::from_secs(10);
 
-/// Samples until the console ends. `route` leads to the listener between brokers.
+/// Adds samples to `history` until the console ends. `route` leads to the inter-broker listener.
+/// `looked_at` is when a user last asked for a plot.
 pub(super) async fn run(
     access: &Access,
     route: Route,
-    (history, looked_at): (&RefCell<History>, &Cell<Option<Instant>>),
+    history: &RefCell<History>,
+    looked_at: &Cell<Option<Instant>>,
 ) -> io::Result<()> {
     let context = access.spec.registry.context();
     let began = Instant::now();
@@ -40,28 +44,29 @@ pub(super) async fn run(
     loop {
         // Before the broker serves, its metadata may lack topics, whose records would then look newly written.
         if access.is_served().await {
-            cluster = cluster.or_else(|| own_client(context, &route));
+            cluster = cluster.or_else(|| inter_broker_client(context, &route));
             if let Some(cluster) = &mut cluster {
                 let (counters, has_lags) = Box::pin(sample(context, cluster)).await;
                 history.borrow_mut().add(context.clock.monotonic(), counters, has_lags);
             }
         }
-        let pause = (began.elapsed() / 4).clamp(PAUSE.0, PAUSE.1);
+        let pause = (began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX);
         wait(pause, || context.image().cluster.brokers.len(), looked_at).await;
     }
 }
 
-/// Waits one pause for each broker, unless somebody watches. Brokers that join meanwhile count too.
+/// Waits one `pause` for each broker, or only one if a user has recently asked for a plot. Brokers
+/// that join meanwhile count too.
 async fn wait(pause: Duration, brokers: impl Fn() -> usize, looked_at: &Cell<Option<Instant>>) {
     for pauses in 1.. {
         sleep(pause).await;
-        if pauses >= brokers() || looked_at.get().is_some_and(|at| at.elapsed() < WATCHED_FOR) {
+        if pauses >= brokers() || looked_at.get().is_some_and(|time| time.elapsed() < WATCHED_FOR) {
             break;
         }
     }
 }
 
-fn own_client(context: &Context, route: &Route) -> Option<Cluster> {
+fn inter_broker_client(context: &Context, route: &Route) -> Option<Cluster> {
     let image = context.image();
     let listener = context.config.load().inter_broker_listener_name();
     let endpoint = image.cluster.endpoint(context.node_id, &listener)?;
@@ -70,7 +75,8 @@ fn own_client(context: &Context, route: &Route) -> Option<Cluster> {
     Some(Cluster::new(&host_port(&endpoint.host, endpoint.port), settings, ASKING_MAX))
 }
 
-/// The counters, and whether they have the groups.
+/// Takes one sample. The flag is false if the coordinators did not answer, so that lags are
+/// missing.
 async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
     let committed = match context.image().topics.id(OFFSETS_TOPIC) {
         Some(_) => timeout(ASKING_MAX, committed(cluster)).await.ok().and_then(Result::ok),
@@ -78,18 +84,23 @@ async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
     };
     let has_lags = committed.is_some();
     let committed = committed.unwrap_or_default();
-    let (mut ends, mut starts) = in_memory(context);
-    let elsewhere = ends.iter().filter(|(_, end)| end.is_none()).map(|(place, _)| place.clone());
-    let found = ask(cluster, elsewhere.collect(), LATEST).await;
-    ends.extend(found.into_iter().map(|(place, end)| (place, Some(end))));
-    let missing = behind(&ends, &committed).into_iter().filter(|it| !starts.contains_key(*it));
-    let found = ask(cluster, missing.cloned().collect(), EARLIEST).await;
-    starts.extend(found);
+
+    // Ask the leaders only for what this node does not know.
+    let (mut ends, mut starts) = local_offsets(context);
+    let unknown_ends = ends.iter().filter(|(_, end)| end.is_none()).map(|(place, _)| place.clone());
+    let remote_ends = ask_leaders(cluster, unknown_ends.collect(), LATEST).await;
+    ends.extend(remote_ends.into_iter().map(|(place, end)| (place, Some(end))));
+    let unknown_starts =
+        behind(&ends, &committed).into_iter().filter(|place| !starts.contains_key(*place));
+    let remote_starts = ask_leaders(cluster, unknown_starts.cloned().collect(), EARLIEST).await;
+    starts.extend(remote_starts);
+
     (Counters::new(&ends, &starts, &committed), has_lags)
 }
 
-/// All partitions with the ends that this node knows, and the starts of its open logs.
-fn in_memory(context: &Context) -> (BTreeMap<TopicPartition, Option<Offset>>, Offsets) {
+/// Returns every partition of the cluster, with its end offset if this node has an in-sync replica
+/// of it, and the start offsets of those replicas whose logs are open.
+fn local_offsets(context: &Context) -> (BTreeMap<TopicPartition, Option<Offset>>, Offsets) {
     let image = context.image();
     let mut ends = BTreeMap::new();
     let mut starts = Offsets::new();
@@ -97,7 +108,8 @@ fn in_memory(context: &Context) -> (BTreeMap<TopicPartition, Option<Offset>>, Of
         for (id, state) in topic.registrations() {
             let place = TopicPartition::new(&*topic.name, id.partition);
             let is_here = state.leader().is_some() && state.is_in_sync(context.node_id);
-            let replica = context.partitions.get(&id).filter(|it| is_here && !it.is_offline());
+            let replica =
+                context.partitions.get(&id).filter(|replica| is_here && !replica.is_offline());
             let end = replica.zip(context.logs.as_ref()).map(|(replica, logs)| {
                 let Some(view) = replica.open_view() else {
                     // A log without a checkpoint was never written to. A request for its end would open it.
@@ -112,8 +124,9 @@ fn in_memory(context: &Context) -> (BTreeMap<TopicPartition, Option<Offset>>, Of
     (ends, starts)
 }
 
-/// Offsets from the partitions' leaders; none if one of these does not answer.
-async fn ask(cluster: &mut Cluster, places: Vec<TopicPartition>, time: Millis) -> Offsets {
+/// Asks the partitions' leaders for their offsets at `time`. Returns no offsets at all on an error
+/// or a timeout.
+async fn ask_leaders(cluster: &mut Cluster, places: Vec<TopicPartition>, time: Millis) -> Offsets {
     if places.is_empty() {
         return Offsets::new();
     }
@@ -133,8 +146,8 @@ mod tests {
         for (looked_at, pauses) in [(None, 30), (Some(Instant::now()), 1)] {
             let began = Instant::now();
             let brokers = || if began.elapsed().is_zero() { 4 } else { 30 };
-            wait(PAUSE.0, brokers, &Cell::new(looked_at)).await;
-            assert_eq!(began.elapsed(), PAUSE.0 * pauses);
+            wait(PAUSE_MIN, brokers, &Cell::new(looked_at)).await;
+            assert_eq!(began.elapsed(), PAUSE_MIN * pauses);
         }
     }
 }

@@ -59,6 +59,8 @@ pub(super) struct Change {
     value: Option<String>,
 }
 
+/// Sets the compatibility level or the mode of a subject or of the whole registry, or lets a
+/// subject inherit it again.
 pub(super) async fn configure(schemas: &Schemas, asked: Change) -> Result<Value, Fault> {
     let (route, field) = match asked.setting {
         Setting::Compatibility => ("/config", "compatibility"),
@@ -73,7 +75,7 @@ pub(super) async fn configure(schemas: &Schemas, asked: Change) -> Result<Value,
             schemas.source.call("PUT", &target, Some(&json!({field: value}))).await?
         }
         (None, Some(_)) => match schemas.source.call("DELETE", &target, None).await {
-            // The subject has none of its own.
+            // The subject has no such setting of its own, which is what was asked for.
             Err(refusal) if refusal.status == 404 => Value::Null,
             answer => answer?,
         },

@@ -35,20 +35,21 @@ async fn get(schemas: &Schemas, target: &str) -> Result<Value, Refusal> {
     schemas.source.call("GET", target, None).await
 }
 
-/// A whole list, with the parts of its entries that `T` has. `target` has a query.
-async fn all<T: DeserializeOwned + Send + 'static>(
+/// Gets a list page by page, up to `LISTED_MAX` entries, with the fields that `T` has. `target`
+/// must have a query string already.
+async fn get_all_pages<T: DeserializeOwned + Send + 'static>(
     schemas: &Schemas,
     target: &str,
 ) -> Result<Vec<T>, Refusal> {
-    let mut all = Vec::new();
-    while all.len() < LISTED_MAX {
-        let target = format!("{target}&offset={}&limit={PAGE}", all.len());
+    let mut entries = Vec::new();
+    while entries.len() < LISTED_MAX {
+        let target = format!("{target}&offset={}&limit={PAGE}", entries.len());
         match schemas.source.get_as::<Vec<T>>(&target).await? {
             page if page.is_empty() => break,
-            page => all.extend(page),
+            page => entries.extend(page),
         }
     }
-    Ok(all)
+    Ok(entries)
 }
 
 /// The fields of a schema version that the console's lists show.
@@ -77,13 +78,16 @@ pub(super) async fn latest_versions(
     schemas: &Schemas,
     prefix: &str,
 ) -> Result<Vec<Summary>, Refusal> {
-    all(schemas, &format!("/schemas?subjectPrefix={}&latestOnly=true", escaped(prefix))).await
+    get_all_pages(schemas, &format!("/schemas?subjectPrefix={}&latestOnly=true", escaped(prefix)))
+        .await
 }
 
-/// The compatibility level and the mode below a path. Errors give null: not every user may read them.
-async fn settings(schemas: &Schemas, below: &str) -> (Value, Value) {
-    let config = get(schemas, &format!("/config{below}")).await.unwrap_or_default();
-    let mode = get(schemas, &format!("/mode{below}")).await.unwrap_or_default();
+/// Returns the compatibility level and the mode. `suffix` follows `/config` and `/mode` in the
+/// path, and is empty for the whole registry. An error gives null, because not every user may read
+/// them.
+async fn settings(schemas: &Schemas, suffix: &str) -> (Value, Value) {
+    let config = get(schemas, &format!("/config{suffix}")).await.unwrap_or_default();
+    let mode = get(schemas, &format!("/mode{suffix}")).await.unwrap_or_default();
     (config["compatibilityLevel"].clone(), mode["mode"].clone())
 }
 
@@ -92,10 +96,11 @@ pub(super) struct Named {
     subject: String,
 }
 
+/// Lists the latest versions of a subject, deleted ones included, with its level and mode.
 pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fault> {
     let name = escaped(&asked.subject);
     let numbers: Vec<i64> =
-        all(schemas, &format!("/subjects/{name}/versions?deleted=true")).await?;
+        get_all_pages(schemas, &format!("/subjects/{name}/versions?deleted=true")).await?;
     let mut versions: Vec<Summary> = Vec::new();
     for number in numbers.iter().rev().take(VERSIONS_MAX) {
         let target = format!("/subjects/{name}/versions/{number}?deleted=true");
@@ -113,31 +118,33 @@ pub(super) struct Version {
     against: Option<i64>,
 }
 
+/// Describes one version of a subject, and its differences from the version `against`.
 pub(super) async fn version(schemas: &Schemas, asked: Version) -> Result<Value, Fault> {
     let described = schemas.version(&asked.subject, asked.version).await?;
     let old = match asked.against {
         Some(against) => Some(schemas.version(&asked.subject, against).await?),
         None => None,
     };
+
     let showing = move || {
-        let references = described["references"].as_array().into_iter().flatten().map(|one| {
+        let references = described["references"].as_array().into_iter().flatten().map(|reference| {
             let subject =
-                referred_subject(&asked.subject, one["subject"].as_str().unwrap_or_default());
-            json!({"name": one["name"], "subject": subject, "version": one["version"]})
+                referred_subject(&asked.subject, reference["subject"].as_str().unwrap_or_default());
+            json!({"name": reference["name"], "subject": subject, "version": reference["version"]})
         });
         json!({
             "text": diff::readable(&described),
             "references": references.collect::<Value>(),
             "metadata": described["metadata"],
             "rules": described["ruleSet"],
-            "lines": old.map(|old| lines(&old, &described)),
+            "lines": old.map(|old| diff_lines(&old, &described)),
         })
     };
     Ok(schemas.source.compute(showing).await?)
 }
 
 /// Each line of two schemas, with its mark in a unified diff.
-fn lines(old: &Value, new: &Value) -> Value {
+fn diff_lines(old: &Value, new: &Value) -> Value {
     diff::between(old, new)
         .into_iter()
         .map(|(change, line)| format!("{}{line}", change.mark()))
@@ -173,20 +180,16 @@ pub(super) async fn owners(schemas: &Schemas, asked: Id) -> Result<Value, Fault>
             let mut ids =
                 get(schemas, &format!("/schemas/guids/{}/ids", escaped(&asked.id))).await?;
             let first = ids.get_mut(0).map(Value::take).unwrap_or_default();
-            (
-                first["id"].clone(),
-                format!(
-                    "&subject={}",
-                    escaped(&format!(":{}:", first["context"].as_str().unwrap_or(".")))
-                ),
-            )
+            let context = format!(":{}:", first["context"].as_str().unwrap_or("."));
+            (first["id"].clone(), format!("&subject={}", escaped(&context)))
         }
     };
-    Ok(
-        json!({"versions": get(schemas, &format!("/schemas/ids/{id}/versions?deleted=true{context}")).await?}),
-    )
+    let versions =
+        get(schemas, &format!("/schemas/ids/{id}/versions?deleted=true{context}")).await?;
+    Ok(json!({"versions": versions}))
 }
 
+/// A schema that the user has typed, and that is not registered yet.
 #[derive(Deserialize)]
 pub(super) struct Draft {
     pub(super) subject: String,
@@ -203,30 +206,32 @@ impl Draft {
     }
 }
 
-/// Whether the subject would take a schema. Nothing is registered.
+/// Checks whether a draft is compatible with its subject, and compares it with the latest version.
+/// Nothing is registered.
 pub(super) async fn check(schemas: &Schemas, asked: Draft) -> Result<Value, Fault> {
     let mut draft = asked.body();
     let target =
         format!("/compatibility/subjects/{}/versions?verbose=true", escaped(&asked.subject));
     let answer = schemas.source.call("POST", &target, Some(&draft)).await?;
-    let lines = match schemas.version(&asked.subject, -1).await {
+    let changes = match schemas.version(&asked.subject, -1).await {
         Ok(latest) => {
             // A new version inherits the metadata and rules unless it has its own.
-            (draft["metadata"], draft["ruleSet"]) =
-                (latest["metadata"].clone(), latest["ruleSet"].clone());
-            Some(schemas.source.compute(move || lines(&latest, &draft)).await?)
+            draft["metadata"] = latest["metadata"].clone();
+            draft["ruleSet"] = latest["ruleSet"].clone();
+            Some(schemas.source.compute(move || diff_lines(&latest, &draft)).await?)
         }
         Err(_) => None,
     };
     Ok(
-        json!({"compatible": answer["is_compatible"], "reasons": diff::reasons(&answer), "lines": lines}),
+        json!({"compatible": answer["is_compatible"], "reasons": diff::reasons(&answer), "lines": changes}),
     )
 }
 
-/// The bytes that `records::shown` has left in a key or a value for [`decode`]: the header with the id, and the data.
+/// Removes the bytes that `records::render_with_framing` has left in a key or a value for
+/// [`decode`], and returns them: the header with the schema id, if any, and the data.
 fn take_framed(piece: &mut Value) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
     let framed = piece.as_object_mut()?.remove("framed")?;
-    let bytes = |at: usize| STANDARD.decode(framed[at].as_str()?).ok();
+    let bytes = |index: usize| STANDARD.decode(framed[index].as_str()?).ok();
     Some((bytes(0), bytes(1)?))
 }
 
@@ -239,22 +244,25 @@ pub(super) async fn decode(
 ) -> Result<Vec<Value>, Fault> {
     let mut readers = Readers::default();
     let mut work = Vec::new();
-    for at in 0..records.len() {
+    for index in 0..records.len() {
         for part in [Part::Key, Part::Value] {
-            let Some((header, data)) = records[at].get_mut(part.name()).and_then(take_framed)
+            let Some((header, data)) = records[index].get_mut(part.name()).and_then(take_framed)
             else {
                 continue;
             };
             if let Ok(frame) = Frame::read(header.as_deref(), &data) {
                 // A missing schema is reported later, by the decoding.
                 let _ = readers.learn(schemas, (topic, part), frame.id).await;
-                work.push((at, part, header, data));
+                work.push((index, part, header, data));
             }
         }
+
+        // Decode what is pending, so that these schemas can be dropped before more are loaded.
         if readers.is_full() {
             records = decode_with(
                 schemas,
-                (take(&mut readers), topic),
+                take(&mut readers),
+                topic,
                 take(&mut work),
                 records,
                 bytes_max,
@@ -262,33 +270,36 @@ pub(super) async fn decode(
             .await?;
         }
     }
-    decode_with(schemas, (readers, topic), work, records, bytes_max).await
+    decode_with(schemas, readers, topic, work, records, bytes_max).await
 }
 
 /// A key or value to decode: the record's index, which part it is, the schema id header, and the data.
 type Framed = (usize, Part, Option<Vec<u8>>, Vec<u8>);
 
+/// Decodes each entry of `work` on a worker thread, and stores the result in the field `schema` of
+/// that key or value in `records`. `readers` must have been given their schemas.
 async fn decode_with(
     schemas: &Schemas,
-    (readers, topic): (Readers, &str),
+    readers: Readers,
+    topic: &str,
     work: Vec<Framed>,
     mut records: Vec<Value>,
     bytes_max: usize,
 ) -> Result<Vec<Value>, Fault> {
     let topic = topic.to_owned();
     let decoding = move |job: &Job| {
-        for (at, part, header, data) in work {
+        for (index, part, header, data) in work {
             if job.is_over() {
                 let late = json!({"error": "the records take too long to decode"});
-                records[at][part.name()]["schema"] = late;
+                records[index][part.name()]["schema"] = late;
                 continue;
             }
-            records[at][part.name()]["schema"] =
+            records[index][part.name()]["schema"] =
                 match readers.decode((&topic, part), header.as_deref(), &data, Style::Readable) {
                     Ok(decoded) => {
                         let mut shown = piece(decoded.value.to_string().as_bytes(), bytes_max);
-                        (shown["id"], shown["type"]) =
-                            (id_text(decoded.id).into(), decoded.format.name().into());
+                        shown["id"] = id_text(decoded.id).into();
+                        shown["type"] = decoded.format.name().into();
                         if let Some(subject) = decoded.qualified_subject {
                             shown["subject"] = (*subject).into();
                         }

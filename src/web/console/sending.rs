@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::encoding::{Encoding, encode};
 use super::fault::Fault;
 use super::messages::{Place, WHOLE_BYTES, read_one};
-use super::topics::found;
+use super::topics::find_topic;
 use crate::local_registry::Schemas;
 use vltava_client::partition::Target;
 use vltava_client::partitioner::partition_of;
@@ -25,6 +25,7 @@ use vltava_schemas::catalog::Part;
 /// The timeout for producing a record, in ms.
 const SEND_MS: i32 = 10_000;
 
+/// A record that the user has typed.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Typed {
@@ -40,7 +41,8 @@ pub(super) struct Typed {
     headers: Vec<(String, String)>,
 }
 
-/// Sends a record to the partition that Kafka's Java producer would take.
+/// Encodes and sends a typed record. Unless the user chose a partition, the key selects it as in
+/// Kafka's Java producer. A record without a key goes to a random partition.
 pub(super) async fn send(
     cluster: &mut Cluster,
     asked: Typed,
@@ -48,23 +50,25 @@ pub(super) async fn send(
     now: Millis,
 ) -> Result<Value, Fault> {
     let topic = &*asked.topic;
-    let count = found(cluster, topic).await?.partitions.len();
-    let key = encode(schemas, (topic, Part::Key), asked.key_as, asked.key).await?;
-    let value = encode(schemas, (topic, Part::Value), asked.value_as, asked.value).await?;
+    let count = find_topic(cluster, topic).await?.partitions.len();
+    let key = encode(schemas, topic, Part::Key, asked.key_as, asked.key).await?;
+    let value = encode(schemas, topic, Part::Value, asked.value_as, asked.value).await?;
     let partition = asked.partition.unwrap_or_else(|| {
         let count = u32::try_from(count).unwrap_or(1).max(1);
-        let any = vltava_protocol::random::entropy();
-        partition_of(key.as_deref().unwrap_or(&any[..]), count).cast_signed()
+        let random_key = vltava_protocol::random::entropy();
+        partition_of(key.as_deref().unwrap_or(&random_key[..]), count).cast_signed()
     });
+
     let headers = asked
         .headers
         .iter()
         .map(|(name, value)| RecordHeader { key: name.as_bytes(), value: Some(value.as_bytes()) });
     let mut batch = BatchBuilder::new();
     batch.append_with_headers(now, key.as_deref(), value.as_deref(), headers);
-    write(cluster, (topic, partition), batch.build()).await
+    produce_batch(cluster, topic, partition, batch.build()).await
 }
 
+/// A stored record to send again, or whose key gets a tombstone.
 #[derive(Deserialize)]
 pub(super) struct Stored {
     #[serde(flatten)]
@@ -82,6 +86,7 @@ pub(super) async fn send_again(
     now: Millis,
 ) -> Result<Value, Fault> {
     let batch = RefCell::new(None);
+    // The record can only be borrowed while it is read, so build the copy in that callback.
     let keep = |_, record: &Record<'_>| {
         batch.replace(Some(copy(record, asked, now)));
         Some(json!({}))
@@ -89,10 +94,12 @@ pub(super) async fn send_again(
     if let Some(error) = read_one(cluster, &asked.place, &keep).await?["error"].as_str() {
         return Err(Fault::wrong(format!("The record cannot be read: {error}")));
     }
+
     let batch = batch.into_inner().expect("a record without an error was shown")?;
-    write(cluster, (&asked.place.topic, asked.place.partition), batch).await
+    produce_batch(cluster, &asked.place.topic, asked.place.partition, batch).await
 }
 
+/// Builds a batch with a copy of `record` at the time `now`, or with a tombstone for its key.
 fn copy(record: &Record<'_>, asked: &Stored, now: Millis) -> Result<Bytes, Fault> {
     if record.timestamp != asked.timestamp {
         return Err(Fault::wrong("Another record has this offset now. Read the records again."));
@@ -101,6 +108,7 @@ fn copy(record: &Record<'_>, asked: &Stored, now: Millis) -> Result<Bytes, Fault
         let why = format!("The console copies records of at most {} MiB.", WHOLE_BYTES >> 20);
         return Err(Fault::too_large(why));
     }
+
     let mut batch = BatchBuilder::new();
     match (asked.tombstone, record.key) {
         (true, None) => return Err(Fault::wrong("A tombstone needs a key.")),
@@ -119,14 +127,17 @@ fn copy(record: &Record<'_>, asked: &Stored, now: Millis) -> Result<Bytes, Fault
     Ok(batch.build())
 }
 
-async fn write(
+async fn produce_batch(
     cluster: &mut Cluster,
-    (topic, partition): (&str, PartitionId),
+    topic: &str,
+    partition: PartitionId,
     batch: Bytes,
 ) -> Result<Value, Fault> {
-    let at = Target::new(topic, partition);
-    let leader = cluster.leader(topic, partition);
-    let node = cluster.node(leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?);
-    let offset = produce::send(&*node.await?, at, batch, SEND_MS).await?;
+    let target = Target::new(topic, partition);
+    let leader = cluster
+        .leader(topic, partition)
+        .ok_or_else(|| Fault::unknown("The partition has no leader."))?;
+    let node = cluster.node(leader).await?;
+    let offset = produce::send(&*node, target, batch, SEND_MS).await?;
     Ok(json!({"partition": partition, "offset": offset}))
 }

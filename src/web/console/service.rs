@@ -19,7 +19,7 @@ use super::reply::Reply;
 use super::sessions::{Session, Sessions, check_node};
 use super::sign_on::{Renewal, Returned, SignOn};
 use super::{files, guard, routes, sampler};
-use crate::access::logins::{Login, Refusal, Users, credentials_in, is_secured};
+use crate::access::logins::{Login, Refusal, Users, is_secured, parse_authorization};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
 use crate::local_registry;
@@ -59,7 +59,8 @@ pub(super) struct Node {
     pub(super) users: Option<Users>,
 }
 
-/// Serves until the socket fails. `route` is the node's own way to the brokers.
+/// Runs the console until its socket fails. `route` is the node's own way to the brokers, which the
+/// sampler of the plots uses.
 pub async fn serve_console(
     spec: HttpListenerSpec,
     gate: Gate,
@@ -81,6 +82,7 @@ pub async fn serve_console(
         cookie: format!("vltava-console-{port}"),
         node: Node { id, status, clock, registry, gate, programs: Programs::default(), users },
     });
+
     let forgetting = async {
         loop {
             sleep(FORGET_EVERY).await;
@@ -88,10 +90,10 @@ pub async fn serve_console(
         }
     };
     tokio::select! {
-        ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
-        ended = forgetting => ended,
-        ended = sampler::run(&service.access, route, (&service.history, &service.looked_at)) => ended,
-    }
+            ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
+            ended = forgetting => ended,
+    ended = sampler::run(&service.access, route, &service.history, &service.looked_at) => ended,
+        }
 }
 
 struct Service {
@@ -120,15 +122,15 @@ impl http::Service for Service {
         &'a self,
         head: Head,
         upload: Upload,
-        visit: &'a AcceptedConnection,
+        connection: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = http::Reply> + 'a>> {
         Box::pin(async move {
             if let Err(fault) = guard::check_host(&head, &self.access.spec.host_names) {
                 return without_body(upload, Reply::text(fault.status, &fault.message)).await;
             }
             match (&*head.method, head.path.strip_prefix("/api/")) {
-                ("GET" | "HEAD", None) => sent(files::page(&head), None),
-                ("POST", Some(name)) => self.post(name, &head, upload, visit).await,
+                ("GET" | "HEAD", None) => to_http(files::page(&head), None),
+                ("POST", Some(name)) => self.post(name, &head, upload, connection).await,
                 _ => {
                     without_body(upload, Reply::text(405, "pages are for GET, calls for POST\n"))
                         .await
@@ -139,22 +141,26 @@ impl http::Service for Service {
 }
 
 impl Service {
+    /// Answers the call `name`. The calls that begin or end a session are handled here. Any other
+    /// call needs a session, and runs within its user's share of resources.
     async fn post(
         &self,
         name: &str,
         head: &Head,
         upload: Upload,
-        visit: &AcceptedConnection,
+        connection: &AcceptedConnection,
     ) -> http::Reply {
-        let session = match self.session(name, head, visit.address).await {
+        let session = match self.find_session(name, head, connection.address).await {
             Ok(session) => session,
             Err(fault) => return without_body(upload, Err(fault).into()).await,
         };
         let session = match (name, session) {
-            ("session", known) => {
-                return without_body(upload, Ok(self.describe(known.as_deref())).into()).await;
+            ("session", current) => {
+                return without_body(upload, Ok(self.describe(current.as_deref())).into()).await;
             }
-            ("login", _) => return sent(self.log_in(head, upload, visit.address).await, None),
+            ("login", _) => {
+                return to_http(self.log_in(head, upload, connection.address).await, None);
+            }
             ("sign-on", _) => {
                 let begun = async { self.sign_on()?.begin().await };
                 return without_body(upload, begun.await.into()).await;
@@ -167,28 +173,33 @@ impl Service {
             }
             (_, Some(session)) => session,
         };
-        visit.has_user.set(true);
+
+        connection.has_user.set(true);
         let caller =
-            Caller { principal: session.login().principal.clone(), address: visit.address };
+            Caller { principal: session.login().principal.clone(), address: connection.address };
         let calling = async {
             let share = self.node.registry.share(&caller);
             let Some(mut ticket) = Ticket::take(share, upload.peer()).await else {
-                return sent(Err(Fault::busy()).into(), None);
+                return to_http(Err(Fault::busy()).into(), None);
             };
             let reply = match ticket.read(upload, routes::bytes_max(name), BODY_MAX).await {
                 Ok(body) => {
-                    self.call(name, &body, (&session, visit.address), &mut ticket).await.into()
+                    self.call(name, &body, &session, connection.address, &mut ticket).await.into()
                 }
                 Err(unread) => unreadable(&unread),
             };
-            sent(reply, Some(ticket))
+            to_http(reply, Some(ticket))
         };
         self.access.in_turns(&caller, calling).await
     }
 
-    /// The session of a call, if the call has its token and its login is still valid. A page that has just been loaded
-    /// gets no session instead of the reason why its last one has ended.
-    async fn session(
+    /// Checks that a call comes from one of the console's pages, and returns its session, if the
+    /// call has the session's token and the login is still valid. A session whose login has ended
+    /// is removed.
+    ///
+    /// The call `session`, which a page makes when it has just been loaded, gets `None` instead of
+    /// the reason why its last session has ended.
+    async fn find_session(
         &self,
         name: &str,
         head: &Head,
@@ -206,38 +217,43 @@ impl Service {
         if name != "session" && !self.access.is_served().await {
             return Err(Fault::unavailable("This broker does not serve yet."));
         }
+
         let cookie = guard::cookie(head, &self.cookie);
         // Servers at other ports of this host get the cookie too, so the cookie alone must never reveal the token.
         let has_token = |session: &Rc<Session>| {
             head.header(guard::TOKEN) == Some(&*session.token)
                 || (name == "session" && !gate.needs_login())
         };
-        let found = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
-        let checked = match (name, &found) {
+        let session = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
+        let checked = match (name, &session) {
             // These work whatever has become of the last session's login.
             ("login" | "sign-on" | "logout", _) | ("session", None) => Ok(()),
-            (_, Some(session)) => self.check(session, address).await,
+            (_, Some(session)) => self.check_session(session, address).await,
             (_, None) => {
+                // Tell a browser that a proxy has sent to another node why it has no session here.
                 check_node(self.node.id, head.header(guard::TOKEN).unwrap_or_default()).map(drop)
             }
         };
+
         match checked {
             Err(fault) if fault.code == Fault::LOGIN => {
-                self.sessions.log_out(cookie.filter(|_| found.is_some()));
+                if session.is_some() {
+                    self.sessions.log_out(cookie);
+                }
                 if name == "session" { Ok(None) } else { Err(fault) }
             }
             // A page whose login cannot be checked now must still offer the logout.
-            Err(_) if name == "session" => Ok(found),
-            checked => checked.map(|()| found),
+            Err(_) if name == "session" => Ok(session),
+            checked => checked.map(|()| session),
         }
     }
 
     /// Refuses a session whose login is not valid now.
-    async fn check(&self, session: &Rc<Session>, address: IpAddr) -> Result<(), Fault> {
+    async fn check_session(&self, session: &Rc<Session>, address: IpAddr) -> Result<(), Fault> {
         if let Some(renewal) = &session.renewal {
-            return self.sign_on()?.check((session, renewal), address).await;
+            return self.sign_on()?.check(session, renewal, address).await;
         }
-        self.access.holds(&session.login(), address).await.map_err(|refusal| match refusal {
+        self.access.check_login(&session.login(), address).await.map_err(|refusal| match refusal {
             Refusal::Wrong => Fault::login("Your session has ended."),
             other => other.into(),
         })
@@ -247,11 +263,14 @@ impl Service {
         self.sign_on.as_ref().ok_or_else(|| Fault::unknown("This console has no single sign-on."))
     }
 
+    /// Reserves memory for a call whose body has arrived, and answers it with the rights of the
+    /// session's user. Gives up if the browser leaves, or after `CALL_MAX`.
     async fn call(
         &self,
         name: &str,
         body: &[u8],
-        (session, address): (&Rc<Session>, IpAddr),
+        session: &Rc<Session>,
+        address: IpAddr,
         ticket: &mut Ticket,
     ) -> Result<Value, Fault> {
         let registry = &self.node.registry;
@@ -262,22 +281,26 @@ impl Service {
         if !ticket.reserve(cost(body.len(), values) + routes::memory(name)).await {
             return Err(Fault::busy());
         }
+
         // The body may have taken minutes to arrive.
-        self.check(session, address).await?;
+        self.check_session(session, address).await?;
         let login = session.login();
         let caller = &Caller { principal: login.principal.clone(), address };
         let schemas = registry.is_used().then(|| local_registry::schemas(registry, caller));
-        let answer = session.with_cluster(registry, (caller, &login), async |cluster| {
-            let mut own = Box::pin(beside_kafka::cluster(&self.node, &login, caller)).await;
-            let cluster = own.as_mut().unwrap_or(cluster);
+
+        let routed = session.with_cluster(registry, caller, &login, async |cluster| {
+            let mut with_user_login =
+                Box::pin(beside_kafka::cluster(&self.node, &login, caller)).await;
+            let cluster = with_user_login.as_mut().unwrap_or(cluster);
             Box::pin(routes::answer(name, cluster, body, &self.node, schemas.as_ref())).await
         });
         let answer = async {
             if !matches!(name, "counters" | "history") {
-                return answer.await;
+                return routed.await;
             }
+            // The session caches its counters, so `routed` runs only if these are stale.
             let rights = (caller.address, registry.context().image().acls.clone());
-            let counters = session.counters(&self.node.clock, rights, answer).await?;
+            let counters = session.counters(&self.node.clock, rights, routed).await?;
             if name == "counters" {
                 return Ok(counters);
             }
@@ -285,20 +308,23 @@ impl Service {
             let now_ms = self.node.clock.monotonic();
             Ok(self.history.borrow().points(&routes::read(body)?, &counters, now_ms))
         };
+
         let answer = ticket.while_wanted(timeout(CALL_MAX, answer)).await;
         answer.and_then(Result::ok).unwrap_or_else(|| Err(Fault::busy()))
     }
 
+    /// The response to the call `session`: the ways to log in, and the user if there is a session.
     fn describe(&self, session: Option<&Session>) -> Value {
         let gate = &self.node.gate;
-        let user = |one: &Session| {
+        let user = |session: &Session| {
             if gate.needs_login() {
-                one.login().principal.as_str().to_owned()
+                session.login().principal.as_str().to_owned()
             } else {
                 String::new()
             }
         };
-        let groups = |one: &Session| Value::from_iter(one.login().principal.groups().names());
+        let groups =
+            |session: &Session| Value::from_iter(session.login().principal.groups().names());
         let context = self.node.registry.context();
         let name = context.config.load().console_cluster_name().to_owned();
         json!({
@@ -314,16 +340,19 @@ impl Service {
         })
     }
 
+    /// Answers the call `login`, and opens a session if it succeeds. The proof is a return from
+    /// single sign-on, a token, a user with a password, or else the header `Authorization`.
     async fn log_in(&self, head: &Head, upload: Upload, address: IpAddr) -> Reply {
         let body = match upload.read(LOGIN_BYTES_MAX, CALL_MAX).await {
             Ok(body) => body,
             Err(unread) => return unreadable(&unread),
         };
+
         let credentials = match (serde_json::from_slice(&body), head.header("Authorization")) {
             (Ok(Proof { returned: Some(returned), .. }), _) => {
                 let finished = async { self.sign_on()?.finish(&returned, address).await };
                 return match finished.await {
-                    Ok((login, renewal)) => self.open_session((login, Some(renewal))),
+                    Ok((login, renewal)) => self.open_session(login, Some(renewal)),
                     Err(fault) => Err(fault).into(),
                 };
             }
@@ -333,17 +362,18 @@ impl Service {
             (Ok(Proof { user: Some(user), password: Some(password), .. }), _) => {
                 Credentials::Password { user, password }
             }
-            (Ok(_), Some(header)) => credentials_in(header),
+            (Ok(_), Some(header)) => parse_authorization(header),
             _ => return Err(Fault::wrong("user and password are needed, or a token")).into(),
         };
+
         match self.access.log_in(credentials, address).await {
-            Ok(login) => self.open_session((login, None)),
+            Ok(login) => self.open_session(login, None),
             Err(refusal) => Err(Fault::from(refusal)).into(),
         }
     }
 
-    fn open_session(&self, login: (Login, Option<Renewal>)) -> Reply {
-        let (cookie, session) = self.sessions.add(login, self.node.clock.monotonic());
+    fn open_session(&self, login: Login, renewal: Option<Renewal>) -> Reply {
+        let (cookie, session) = self.sessions.add(login, renewal, self.node.clock.monotonic());
         let cookie = Some(self.set_cookie(&session, &cookie, ""));
         Reply { cookie, ..Ok(self.describe(Some(&session))).into() }
     }
@@ -358,13 +388,15 @@ impl Service {
 
     /// The value of `Set-Cookie`. Without `Path` the cookie applies only to the folder of the calls, wherever a proxy
     /// has put that.
-    fn set_cookie(&self, session: &Session, value: &str, more: &str) -> String {
+    fn set_cookie(&self, session: &Session, value: &str, attributes: &str) -> String {
         // After a single sign-on the browser's address is known, also behind a proxy that adds TLS.
-        let sign_on = self.sign_on.as_ref().filter(|_| session.renewal.is_some());
-        let address = sign_on.and_then(|sign_on| Url::parse(sign_on.address()));
+        let address = match &self.sign_on {
+            Some(sign_on) if session.renewal.is_some() => Url::parse(sign_on.address()),
+            _ => None,
+        };
         let has_tls = self.access.spec.tls.is_some() || address.is_some_and(|url| url.is_https());
         let secure = if has_tls { "; Secure" } else { "" };
-        format!("{}={value}; HttpOnly; SameSite=Strict{secure}{more}", self.cookie)
+        format!("{}={value}; HttpOnly; SameSite=Strict{secure}{attributes}", self.cookie)
     }
 }
 
@@ -381,18 +413,18 @@ fn unreadable(unread: &Unread) -> Reply {
 /// Sends a reply that does not depend on the body of its request.
 async fn without_body(upload: Upload, reply: Reply) -> http::Reply {
     upload.discard(LOGIN_BYTES_MAX, CALL_MAX).await;
-    sent(reply, None)
+    to_http(reply, None)
 }
 
 /// Converts a reply to an HTTP response. Only small replies and built-in pages have no memory reservation.
-fn sent(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
+fn to_http(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
     let status = reply.status;
     let headers = reply.headers();
     let body = match ticket {
         Some(ticket) => ticket.send(reply.body),
         None => Some(Body::whole(reply.body)),
     };
-    let Some(body) = body else { return sent(Err(Fault::busy()).into(), None) };
+    let Some(body) = body else { return to_http(Err(Fault::busy()).into(), None) };
     http::Reply {
         status,
         headers,

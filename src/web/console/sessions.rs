@@ -28,9 +28,9 @@ use vltava_requests::api::schemas::Caller;
 const SESSIONS_MAX: usize = 256;
 const IDLE_MS: Millis = 60 * 60 * 1000;
 const LIFETIME_MS: Millis = 12 * 60 * 60 * 1000;
-/// How many calls of one session are answered at once; more wait for [`PLACE_WAIT`].
+/// How many calls of one session are answered at once; more wait for [`PERMIT_WAIT`].
 const CALLS_MAX: usize = 8;
-const PLACE_WAIT: Duration = Duration::from_secs(10);
+const PERMIT_WAIT: Duration = Duration::from_secs(10);
 /// How long a session keeps its connections and its counters after its last call.
 const KEPT_MS: Millis = 60_000;
 /// How long a session's sampled counters are cached for its other pages. Pages poll at twice this interval.
@@ -39,12 +39,13 @@ const COUNTERS_MS: Millis = 5_000;
 /// The inputs that decide a session user's rights: the address of a call, and the ACLs.
 type Rights = (IpAddr, AclsImage);
 
-/// A secret for a page, marked with the node that alone knows it.
-pub(super) fn of_node(node: NodeId, secret: &str) -> String {
+/// Prefixes a page's secret with the id of the node, which alone knows the secret.
+pub(super) fn mark_with_node(node: NodeId, secret: &str) -> String {
     format!("{node}.{secret}")
 }
 
-/// The secret without its mark. Fails if it is marked with another node: then a proxy has changed the console.
+/// Returns the secret without its node id. Fails if that is the id of another node, which means
+/// that a proxy has sent the browser to a different console.
 pub(super) fn check_node(node: NodeId, marked: &str) -> Result<&str, Fault> {
     let (mark, secret) = marked.split_once('.').unwrap_or_default();
     match mark.parse::<NodeId>() {
@@ -65,7 +66,7 @@ pub(super) struct Session {
     pub(super) token: String,
     /// Idle clients of the cluster, with the addresses and logins for which they act. Each serves one call at a time.
     idle: RefCell<Vec<(IpAddr, Rc<Login>, Cluster)>>,
-    places: Semaphore,
+    permits: Semaphore,
     /// The latest counters, and when and with which rights they were read.
     counters: Mutex<Option<(Millis, Rights, Value)>>,
     began_ms: Millis,
@@ -73,13 +74,13 @@ pub(super) struct Session {
 }
 
 impl Session {
-    fn new(node: NodeId, (login, renewal): (Login, Option<Renewal>), now_ms: Millis) -> Self {
+    fn new(node: NodeId, login: Login, renewal: Option<Renewal>, now_ms: Millis) -> Self {
         Self {
             login: RefCell::new(Rc::new(login)),
             renewal,
-            token: of_node(node, &Uuid::random().to_string()),
+            token: mark_with_node(node, &Uuid::random().to_string()),
             idle: RefCell::default(),
-            places: Semaphore::new(CALLS_MAX),
+            permits: Semaphore::new(CALLS_MAX),
             counters: Mutex::default(),
             began_ms: now_ms,
             used_ms: Cell::new(now_ms),
@@ -104,27 +105,43 @@ impl Session {
     pub(super) async fn with_cluster<T>(
         &self,
         registry: &Registry,
-        (caller, login): (&Caller, &Rc<Login>),
+        caller: &Caller,
+        login: &Rc<Login>,
         work: impl AsyncFnOnce(&mut Cluster) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
-        let place = timeout(PLACE_WAIT, self.places.acquire()).await;
-        let _place = place.map_err(|_| Fault::busy())?;
-        let known = {
-            let mut idle = self.idle.borrow_mut();
-            idle.retain(|(_, of, _)| Rc::ptr_eq(of, login));
-            let at = idle.iter().position(|(address, ..)| *address == caller.address);
-            // Without an idle client for this address, one for another address is dropped.
-            (!idle.is_empty()).then(|| idle.remove(at.unwrap_or(0)).2).filter(|_| at.is_some())
-        };
+        let permit = timeout(PERMIT_WAIT, self.permits.acquire()).await;
+        let _permit = permit.map_err(|_| Fault::busy())?;
+
+        let idle_client = self.take_idle_client(login, caller.address);
         let client_id = if caller.principal == Principal::anonymous() {
             "console".to_owned()
         } else {
             format!("console-{}", caller.address)
         };
-        let mut cluster = known.unwrap_or_else(|| registry.cluster(caller, client_id));
-        let done = work(&mut cluster).await;
+        let mut cluster = idle_client.unwrap_or_else(|| registry.cluster(caller, client_id));
+
+        let outcome = work(&mut cluster).await;
         self.idle.borrow_mut().push((caller.address, login.clone(), cluster));
-        done
+        outcome
+    }
+
+    /// Takes the idle client that acts for `login` at `address`. Clients of older logins are
+    /// dropped.
+    fn take_idle_client(&self, login: &Rc<Login>, address: IpAddr) -> Option<Cluster> {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|(_, client_login, _)| Rc::ptr_eq(client_login, login));
+        if let Some(index) = idle.iter().position(|(client_address, ..)| *client_address == address)
+        {
+            let (_, _, cluster) = idle.remove(index);
+            return Some(cluster);
+        }
+
+        // The caller creates a new client, so drop one for another address to keep their number
+        // bounded.
+        if !idle.is_empty() {
+            idle.remove(0);
+        }
+        None
     }
 
     /// The counters with their age in ms. `count` reads them, unless another page with the same rights has just done
@@ -136,9 +153,10 @@ impl Session {
         count: impl Future<Output = Result<Value, Fault>>,
     ) -> Result<Value, Fault> {
         let mut latest = self.counters.lock().await;
-        let fresh =
-            latest.take_if(|(at, by, _)| clock.monotonic() - *at < COUNTERS_MS && *by == rights);
-        let (at, _, counted) = latest.insert(match fresh {
+        let fresh = latest.take_if(|(read_ms, read_with, _)| {
+            clock.monotonic() - *read_ms < COUNTERS_MS && *read_with == rights
+        });
+        let (read_ms, _, counted) = latest.insert(match fresh {
             Some(fresh) => fresh,
             None => {
                 let counted = count.await?;
@@ -146,7 +164,7 @@ impl Session {
             }
         });
         let mut counted = counted.clone();
-        counted["age"] = json!(clock.monotonic() - *at);
+        counted["age"] = json!(clock.monotonic() - *read_ms);
         Ok(counted)
     }
 }
@@ -162,7 +180,7 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn new(node: NodeId, needs_login: bool, now_ms: Millis) -> Self {
         let common =
-            (!needs_login).then(|| Rc::new(Session::new(node, (Login::anonymous(), None), now_ms)));
+            (!needs_login).then(|| Rc::new(Session::new(node, Login::anonymous(), None, now_ms)));
         Self { open: RefCell::default(), common, node }
     }
 
@@ -177,25 +195,33 @@ impl Sessions {
         Some(session)
     }
 
-    /// A new session, with the value of its cookie.
+    /// Opens a session, and returns it with the value of its cookie. If there are too many
+    /// sessions, the user with the most loses the session that has been idle for longest.
     pub(super) fn add(
         &self,
-        login: (Login, Option<Renewal>),
+        login: Login,
+        renewal: Option<Renewal>,
         now_ms: Millis,
     ) -> (String, Rc<Session>) {
         self.forget_old(now_ms);
         let mut open = self.open.borrow_mut();
         if open.len() >= SESSIONS_MAX {
-            let user = |one: &Session| one.login().principal.as_str().to_owned();
+            let user = |session: &Session| session.login().principal.as_str().to_owned();
             let mut counts: HashMap<String, usize> = HashMap::new();
-            open.values().for_each(|one| *counts.entry(user(one)).or_default() += 1);
-            let order = |one: &Session| (counts[&user(one)], Reverse(one.used_ms.get()));
-            let last =
-                open.iter().max_by_key(|(_, one)| order(one)).map(|(cookie, _)| cookie.clone());
-            last.and_then(|cookie| open.remove(&cookie));
+            for session in open.values() {
+                *counts.entry(user(session)).or_default() += 1;
+            }
+            let evicted = open
+                .iter()
+                .max_by_key(|(_, session)| (counts[&user(session)], Reverse(session.used_ms.get())))
+                .map(|(cookie, _)| cookie.clone());
+            if let Some(cookie) = evicted {
+                open.remove(&cookie);
+            }
         }
+
         let cookie = Uuid::random().to_string();
-        let session = Rc::new(Session::new(self.node, login, now_ms));
+        let session = Rc::new(Session::new(self.node, login, renewal, now_ms));
         open.insert(cookie.clone(), session.clone());
         (cookie, session)
     }
@@ -204,15 +230,19 @@ impl Sessions {
     pub(super) fn forget_old(&self, now_ms: Millis) {
         let mut open = self.open.borrow_mut();
         open.retain(|_, session| !session.is_over(now_ms));
-        for session in open.values().filter(|one| now_ms - one.used_ms.get() > KEPT_MS) {
+        for session in open.values().filter(|session| now_ms - session.used_ms.get() > KEPT_MS) {
             session.idle.take();
-            session.counters.try_lock().ok().and_then(|mut counters| counters.take());
+            if let Ok(mut counters) = session.counters.try_lock() {
+                *counters = None;
+            }
         }
     }
 
     /// Ends a session.
     pub(super) fn log_out(&self, cookie: Option<&str>) {
-        cookie.and_then(|cookie| self.open.borrow_mut().remove(cookie));
+        if let Some(cookie) = cookie {
+            self.open.borrow_mut().remove(cookie);
+        }
     }
 }
 
@@ -220,33 +250,33 @@ impl Sessions {
 mod tests {
     use super::*;
 
-    fn user(name: &str) -> (Login, Option<Renewal>) {
+    fn user(name: &str) -> Login {
         let mut login = Login::anonymous();
         login.principal = Principal::user(name);
-        (login, None)
+        login
     }
 
     #[test]
     fn a_session_ends_when_it_is_idle_old_or_logged_out() {
         let sessions = Sessions::new(1, true, 0);
-        let (cookie, opened) = sessions.add(user("a"), 0);
+        let (cookie, opened) = sessions.add(user("a"), None, 0);
         assert!(sessions.find(None, 0).is_none() && sessions.find(Some("x"), 0).is_none());
         let found = |now_ms| sessions.find(Some(&cookie), now_ms).map(|one| one.token.clone());
         assert_eq!(found(IDLE_MS), Some(opened.token.clone()));
         assert_eq!(found(2 * IDLE_MS), Some(opened.token.clone()), "each use keeps it open");
         assert_eq!(found(3 * IDLE_MS + 1), None);
 
-        let (cookie, _) = sessions.add(user("a"), 0);
+        let (cookie, _) = sessions.add(user("a"), None, 0);
         for hour in 1..=12 {
             assert!(sessions.find(Some(&cookie), hour * IDLE_MS).is_some(), "{hour}");
         }
         assert!(sessions.find(Some(&cookie), LIFETIME_MS + 1).is_none());
 
-        sessions.add(user("a"), 0);
+        sessions.add(user("a"), None, 0);
         sessions.forget_old(IDLE_MS + 1);
         assert!(sessions.open.borrow().is_empty(), "its password is not kept");
 
-        let (cookie, _) = sessions.add(user("a"), 0);
+        let (cookie, _) = sessions.add(user("a"), None, 0);
         sessions.log_out(Some(&cookie));
         assert!(sessions.find(Some(&cookie), 0).is_none());
     }
@@ -255,9 +285,9 @@ mod tests {
     fn the_idlest_session_makes_room() {
         let sessions = Sessions::new(1, true, 0);
         let cookies: Vec<_> =
-            (0..SESSIONS_MAX as Millis).map(|at| sessions.add(user("a"), at).0).collect();
+            (0..SESSIONS_MAX as Millis).map(|at| sessions.add(user("a"), None, at).0).collect();
         assert!(sessions.find(Some(&cookies[0]), 1_000).is_some());
-        sessions.add(user("a"), 1_000);
+        sessions.add(user("a"), None, 1_000);
         assert!(sessions.find(Some(&cookies[0]), 1_000).is_some());
         assert!(sessions.find(Some(&cookies[1]), 1_000).is_none());
     }
@@ -265,8 +295,8 @@ mod tests {
     #[test]
     fn a_user_with_many_sessions_ends_none_of_another() {
         let sessions = Sessions::new(1, true, 0);
-        let (cookie, _) = sessions.add(user("quiet"), 0);
-        (0..2 * SESSIONS_MAX).for_each(|_| drop(sessions.add(user("busy"), 1)));
+        let (cookie, _) = sessions.add(user("quiet"), None, 0);
+        (0..2 * SESSIONS_MAX).for_each(|_| drop(sessions.add(user("busy"), None, 1)));
         assert!(sessions.find(Some(&cookie), 2).is_some());
     }
 
@@ -280,7 +310,7 @@ mod tests {
 
     #[tokio::test]
     async fn many_pages_have_the_counters_read_once() {
-        let session = Session::new(1, user("a"), 0);
+        let session = Session::new(1, user("a"), None, 0);
         let clock = Clock::manual(0);
         let from = |last: u8| (IpAddr::from([10, 0, 0, last]), AclsImage::default());
         let page = async |read: i64| {

@@ -25,7 +25,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fault::Fault;
-use super::sessions::{Session, check_node, of_node};
+use super::sessions::{Session, check_node, mark_with_node};
 use crate::access::Access;
 use crate::access::logins::{Login, Refusal};
 use vltava_network::http::PerKey;
@@ -78,6 +78,7 @@ pub(super) struct SignOn {
     access: Rc<Access>,
     node: NodeId,
     clock: Clock,
+    /// The longest time between two refreshes of a session's token.
     interval_ms: Millis,
     trades: Semaphore,
     address_trades: PerKey<Semaphore>,
@@ -99,30 +100,35 @@ impl SignOn {
         self.provider.redirect_url()
     }
 
-    /// The provider's page, and the secret that the tab keeps until it returns.
+    /// Begins a login. Returns the URL of the provider's page, and the secret that the tab keeps
+    /// until it returns.
     pub(super) async fn begin(&self) -> Result<Value, Fault> {
         let (url, secret) =
-            self.provider.begin_login(self.clock.monotonic()).await.map_err(fault)?;
-        Ok(json!({"url": url, "attempt": of_node(self.node, &secret)}))
+            self.provider.begin_login(self.clock.monotonic()).await.map_err(login_fault)?;
+        Ok(json!({"url": url, "attempt": mark_with_node(self.node, &secret)}))
     }
 
-    /// Logs in the browser that has come back from the provider.
+    /// Logs in the browser that has come back from the provider: trades its code for tokens, and
+    /// has the broker check the access token.
     pub(super) async fn finish(
         &self,
         returned: &Returned,
         address: IpAddr,
     ) -> Result<(Login, Renewal), Fault> {
         let secret = check_node(self.node, &returned.attempt)?;
-        let own =
+
+        let address_permits =
             self.address_trades.of(&address.to_string(), || Semaphore::new(ADDRESS_TRADES_MAX));
-        let turns =
-            timeout(TRADE_WAIT, async { (own.acquire().await, self.trades.acquire().await) });
-        let turns = turns.await.map_err(|_| Fault::busy())?;
+        let permits = timeout(TRADE_WAIT, async {
+            (address_permits.acquire().await, self.trades.acquire().await)
+        });
+        let permits = permits.await.map_err(|_| Fault::busy())?;
         let proof = (&*returned.code, &*returned.state, secret);
         let asked_ms = self.clock.monotonic();
         let tokens = self.provider.finish_login(proof, asked_ms, self.clock.now()).await;
-        drop(turns);
-        let tokens = tokens.map_err(fault)?;
+        drop(permits);
+        let tokens = tokens.map_err(login_fault)?;
+
         let due_ms = match tokens.refresh {
             Some(_) => self.due_ms(&tokens, asked_ms),
             None => {
@@ -138,6 +144,7 @@ impl SignOn {
             ),
             other => other.into(),
         })?;
+
         let renewal = Renewal {
             token: Arc::new(Mutex::new(tokens.refresh)),
             due_ms: Cell::new(due_ms),
@@ -151,10 +158,12 @@ impl SignOn {
     /// that the session is over.
     pub(super) async fn check(
         self: &Rc<Self>,
-        (session, renewal): (&Rc<Session>, &Renewal),
+        session: &Rc<Session>,
+        renewal: &Renewal,
         address: IpAddr,
     ) -> Result<(), Fault> {
         if renewal.ended.get().is_none() && self.clock.monotonic() >= renewal.due_ms.get() {
+            // Whoever gets the lock starts the refresh. All calls then wait for its release.
             if let Ok(mut token) = renewal.token.clone().try_lock_owned() {
                 renewal.wait_until.set(Instant::now() + REFRESH_WAIT);
                 let sign_on = self.clone();
@@ -164,11 +173,12 @@ impl SignOn {
             }
             drop(timeout_at(renewal.wait_until.get(), renewal.token.lock()).await);
         }
-        let held = self.access.holds(&session.login(), address).await;
+
+        let validity = self.access.check_login(&session.login(), address).await;
         if let Some(why) = renewal.ended.get() {
             return Err(Fault::login(why));
         }
-        match held {
+        match validity {
             Err(Refusal::Wrong) if renewal.due_ms.get() == Millis::MAX => {
                 Err(Fault::login("Your token has expired."))
             }
@@ -176,18 +186,22 @@ impl SignOn {
             Err(Refusal::Wrong) => Err(Fault::unavailable(format!(
                 "Your token is no longer valid, and cannot be refreshed now. {UNAVAILABLE}"
             ))),
-            held => held.map_err(Fault::from),
+            validity => validity.map_err(Fault::from),
         }
     }
 
+    /// Trades the refresh `token` for new tokens, and gives the session the login of the new access
+    /// token. Ends the session if the provider or the broker refuses, or if the user's name has
+    /// changed. If either is unavailable, the refresh is due again soon.
     async fn refresh(&self, session: &Session, token: &mut Option<String>, address: IpAddr) {
         let (Some(renewal), Some(old)) = (&session.renewal, token.clone()) else { return };
         let user = session.login().principal.clone();
         let asked_ms = self.clock.monotonic();
-        let end = |told: &'static str, why: &str| {
+        let end = |message_for_user: &'static str, why: &str| {
             tracing::info!(user = user.as_str(), why, "a session of the console has ended");
-            renewal.ended.set(Some(told));
+            renewal.ended.set(Some(message_for_user));
         };
+
         match self.provider.refresh_tokens(&old).await {
             Ok(tokens) => {
                 let due_ms = self.due_ms(&tokens, asked_ms);
@@ -195,7 +209,8 @@ impl SignOn {
                 match self.access.log_in(Credentials::Token(tokens.access), address).await {
                     Ok(login) if login.principal.as_str() == user.as_str() => {
                         session.replace_login(login);
-                        return renewal.due_ms.set(due_ms);
+                        renewal.due_ms.set(due_ms);
+                        return;
                     }
                     Ok(_) => end("Your user name has changed.", "the new token has another name"),
                     Err(Refusal::Wrong) => {
@@ -208,13 +223,15 @@ impl SignOn {
             Err(NoTokens::Refused(why)) => end(ENDED_BY_PROVIDER, &why),
             Err(NoTokens::UnknownAttempt) => end(ENDED_BY_PROVIDER, "the provider is not known"),
         }
+
         renewal.due_ms.set(self.clock.monotonic() + self.interval_ms.min(RETRY_MS));
     }
 
     /// The time of the next refresh: after the interval, or after half of the token's life if that is sooner.
     fn due_ms(&self, tokens: &Tokens, asked_ms: Millis) -> Millis {
-        let left_ms =
-            tokens.expires_at_ms.map_or(Millis::MAX, |at| at.saturating_sub(self.clock.now()));
+        let left_ms = tokens
+            .expires_at_ms
+            .map_or(Millis::MAX, |expiry_ms| expiry_ms.saturating_sub(self.clock.now()));
         asked_ms + self.interval_ms.min((left_ms / 2).max(USE_MIN_MS))
     }
 
@@ -236,7 +253,7 @@ impl SignOn {
 }
 
 /// The error of a login. The cause of an outage is only for the log: it names hosts and proxies.
-fn fault(error: NoTokens) -> Fault {
+fn login_fault(error: NoTokens) -> Fault {
     static REFUSALS: LogRateLimit = LogRateLimit::new();
     match error {
         NoTokens::UnknownAttempt => Fault::login(

@@ -29,7 +29,8 @@ const UNPACKED_BYTES: usize = 64 << 20;
 const STEP_BYTES: usize = 1 << 20;
 const RECORD_BYTES: usize = 1 << 10;
 /// How often a search retries for records that a leader holds back, and the backoff.
-const TRIES: (u32, Duration) = (20, Duration::from_millis(100));
+const RETRIES_MAX: u32 = 20;
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The direction in which a search continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,13 +61,14 @@ pub(super) struct Stretch {
     pub(super) partition: PartitionId,
     range: Range<Offset>,
     /// The offset of the next record to read.
-    at: Offset,
+    position: Offset,
     direction: Direction,
     /// How many records are kept: the first ones, or in a backward search the last ones.
-    most: usize,
+    keep_max: usize,
     kept: VecDeque<(Offset, Value)>,
+    /// Whether older matches were dropped from `kept` to stay within `keep_max`.
     has_dropped: bool,
-    /// Whether `at` is below the last stable offset, as far as is known.
+    /// Whether `position` is below the last stable offset, as far as is known.
     is_stable: bool,
     /// The bytes decompressed since the task last yielded.
     unyielded: usize,
@@ -77,26 +79,32 @@ impl Stretch {
         partition: PartitionId,
         range: Range<Offset>,
         direction: Direction,
-        most: usize,
+        keep_max: usize,
     ) -> Self {
-        let at = range.start;
-        let kept = VecDeque::new();
-        let has_dropped = false;
-        let is_stable = true;
-        Self { partition, range, at, direction, most, kept, has_dropped, is_stable, unyielded: 0 }
+        Self {
+            partition,
+            position: range.start,
+            range,
+            direction,
+            keep_max,
+            kept: VecDeque::new(),
+            has_dropped: false,
+            is_stable: true,
+            unyielded: 0,
+        }
     }
 
     fn is_full(&self) -> bool {
-        self.direction == Direction::Forth && self.kept.len() >= self.most
+        self.direction == Direction::Forth && self.kept.len() >= self.keep_max
     }
 
     fn is_done(&self) -> bool {
-        self.at >= self.range.end || self.is_full()
+        self.position >= self.range.end || self.is_full()
     }
 
     fn keep(&mut self, offset: Offset, record: Value) {
         self.kept.push_back((offset, record));
-        if self.kept.len() > self.most {
+        if self.kept.len() > self.keep_max {
             self.kept.pop_front();
             self.has_dropped = true;
         }
@@ -105,7 +113,7 @@ impl Stretch {
     /// The offset at which the search continues. A backward search rereads a range that was not read to its end.
     pub(super) fn edge(&self) -> Offset {
         match (self.direction, self.kept.front()) {
-            (Direction::Forth, _) => self.at.max(self.range.start),
+            (Direction::Forth, _) => self.position.max(self.range.start),
             (Direction::Back, _) if !self.is_done() => self.range.end,
             (Direction::Back, Some((oldest, _))) if self.has_dropped => *oldest,
             (Direction::Back, _) => self.range.start,
@@ -118,27 +126,34 @@ impl Stretch {
             Direction::Forth => self.range.start..self.edge(),
             Direction::Back => self.edge()..self.range.end,
         };
-        Self::new(self.partition, range, self.direction, self.most)
+        Self::new(self.partition, range, self.direction, self.keep_max)
     }
 
+    /// Returns the records found. An unfinished backward stretch gives none, since it is read
+    /// again.
     pub(super) fn into_records(self) -> impl Iterator<Item = Value> {
-        let counts = self.direction == Direction::Forth || self.is_done();
-        self.kept.into_iter().filter(move |_| counts).map(|(_, record)| record)
+        let is_usable = self.direction == Direction::Forth || self.is_done();
+        self.kept.into_iter().filter(move |_| is_usable).map(|(_, record)| record)
     }
 
-    /// Takes the records of a response that `show` wants, with the state of their transactions.
-    async fn take_all(&mut self, response: &PartitionData, show: &Show<'_>) {
+    /// Keeps the records of a fetch response that `show` wants. Each is marked with the state of
+    /// its transaction: `committed`, `aborted`, `undecided`, or null if it is in none.
+    async fn take_response(&mut self, response: &PartitionData, show: &Show<'_>) {
         let mut aborted: Vec<_> = response.aborted_transactions.iter().flatten().collect();
-        aborted.sort_by_key(|one| one.first_offset);
+        aborted.sort_by_key(|transaction| transaction.first_offset);
         let mut aborted = aborted.into_iter().peekable();
+        // The producers whose current transaction is aborted. Their next marker ends it.
         let mut aborting = BTreeSet::new();
         for batch in split(response.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             if self.is_done() {
                 break;
             }
+
             let header = batch.header();
-            while let Some(one) = aborted.next_if(|one| one.first_offset <= header.last_offset()) {
-                aborting.insert(one.producer_id);
+            while let Some(transaction) =
+                aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())
+            {
+                aborting.insert(transaction.producer_id);
             }
             if header.is_control() {
                 aborting.remove(&header.producer_id);
@@ -148,32 +163,36 @@ impl Stretch {
                 (true, true) => "aborted",
                 (true, false) => "committed",
             };
+
             let marked = |partition, record: &Record<'_>| {
                 let mut shown = show(partition, record)?;
                 shown["transaction"] = header.is_transactional().then_some(state).into();
                 Some(shown)
             };
-            self.take(&batch, &marked).await;
+            self.take_batch(&batch, &marked).await;
         }
     }
 
-    /// Takes the records of a batch that `show` wants.
-    async fn take(&mut self, batch: &Batch<'_>, show: &Show<'_>) {
+    /// Keeps the records of a batch that `show` wants. An unreadable batch is kept as one entry
+    /// with its `error`.
+    async fn take_batch(&mut self, batch: &Batch<'_>, show: &Show<'_>) {
         let next = batch.header().next_offset().min(self.range.end);
         if !batch.header().is_control()
             && let Err(error) = self.take_records(batch, show).await
         {
             let partition = self.partition;
-            let offset = batch.header().base_offset.max(self.at);
+            let offset = batch.header().base_offset.max(self.position);
             self.keep(offset, json!({"partition": partition, "offset": offset, "error": error}));
             // Continue after the batch: reading within it would only repeat the error.
-            self.at = self.at.max(next);
+            self.position = self.position.max(next);
         }
         if !self.is_full() {
-            self.at = self.at.max(next);
+            self.position = self.position.max(next);
         }
     }
 
+    /// Decompresses a batch, and keeps the wanted records from the position to the end of the
+    /// range. Yields to other tasks every `STEP_BYTES`.
     async fn take_records(&mut self, batch: &Batch<'_>, show: &Show<'_>) -> Result<(), String> {
         // A copy of a damaged record would get a valid checksum.
         batch.check_crc().map_err(|error| error.to_string())?;
@@ -186,13 +205,14 @@ impl Stretch {
                 self.unyielded = 0;
                 tokio::task::yield_now().await;
             }
-            if record.offset < self.at {
+
+            if record.offset < self.position {
                 continue;
             }
             if record.offset >= self.range.end {
                 break;
             }
-            self.at = record.offset + 1;
+            self.position = record.offset + 1;
             if let Some(shown) = show(self.partition, &record) {
                 self.keep(record.offset, shown);
             }
@@ -204,7 +224,9 @@ impl Stretch {
 /// The JSON of a record, if it is wanted.
 pub(super) type Show<'a> = dyn Fn(PartitionId, &Record<'_>) -> Option<Value> + 'a;
 
-/// Reads the offset ranges completely, or until `budget` bytes have come, from the leaders in the latest metadata.
+/// Reads `stretches` from the leaders in the latest metadata, and keeps the records that `show`
+/// wants. Stops when all are done or `budget`, from which the fetched bytes are subtracted, is
+/// spent.
 pub(super) async fn read(
     cluster: &mut Cluster,
     topic: &str,
@@ -214,31 +236,34 @@ pub(super) async fn read(
 ) -> Result<(), Fault> {
     let mut tries = 0;
     while *budget > 0 {
+        // The isolation level applies to a whole request, so stable stretches get their own.
         let mut leaders: BTreeMap<(NodeId, bool), Vec<Wanted<'_>>> = BTreeMap::new();
         for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
             let leader = cluster.leader(topic, stretch.partition);
             let leader = leader.ok_or_else(|| Fault::unknown("A partition has no leader."))?;
-            let at = Target::new(topic, stretch.partition);
-            let wanted = at.read_from(stretch.at, PARTITION_BYTES);
+            let wanted =
+                Target::new(topic, stretch.partition).read_from(stretch.position, PARTITION_BYTES);
             leaders.entry((leader, stretch.is_stable)).or_default().push(wanted);
         }
+
         let mut round = Round::default();
         for ((leader, is_stable), partitions) in leaders {
-            fetch(cluster, (leader, topic, is_stable), partitions, stretches, show, &mut round)
-                .await?;
+            let source = FetchSource { leader, topic, is_stable };
+            fetch(cluster, source, partitions, stretches, show, &mut round).await?;
         }
+
         if round.bytes == 0 && !round.has_advanced {
             if !round.is_held_back {
                 // The remaining offset ranges lie beyond the ends of their partitions.
                 break;
             }
             tries += 1;
-            if tries > TRIES.0 {
+            if tries > RETRIES_MAX {
                 return Err(Fault::unknown(
                     "Remote storage or a quota holds the records back. Try again.",
                 ));
             }
-            tokio::time::sleep(TRIES.1).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         *budget = budget.saturating_sub(round.bytes);
     }
@@ -255,25 +280,42 @@ struct Round {
     is_held_back: bool,
 }
 
-/// Fetches the next records from one leader.
+/// Where a fetch request goes, and what it reads.
+#[derive(Clone, Copy)]
+struct FetchSource<'a> {
+    leader: NodeId,
+    topic: &'a str,
+    /// Whether the request is for `read_committed`.
+    is_stable: bool,
+}
+
+/// Fetches `partitions` from one leader, passes the records to their stretches, and adds the
+/// outcome to `round`.
 async fn fetch(
     cluster: &mut Cluster,
-    (leader, name, is_stable): (NodeId, &str, bool),
+    source: FetchSource<'_>,
     partitions: Vec<Wanted<'_>>,
     stretches: &mut [Stretch],
     show: &Show<'_>,
     round: &mut Round,
 ) -> Result<(), Fault> {
+    let FetchSource { leader, topic, is_stable } = source;
     let mut request = FetchRequest { max_bytes: RESPONSE_BYTES, ..fetch::request(partitions) };
     request.isolation_level = is_stable.into();
     let node = cluster.node(leader).await?;
     let version = node.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
     gap::ask(&mut request, version);
     let partitions = fetch::partitions(node.send(&request, version).await?)?;
+
     // A throttled client gets a response without partitions.
     round.is_held_back |= partitions.is_empty();
-    let bytes: usize = partitions.iter().flat_map(|one| &one.records).map(|it| it.len()).sum();
+    let bytes: usize = partitions
+        .iter()
+        .flat_map(|partition| &partition.records)
+        .map(|records| records.len())
+        .sum();
     round.bytes += bytes;
+
     for partition in &partitions {
         // Retry: a broker that has just started does not know its remote segments yet.
         if partition.error_code == ErrorCode::ReplicaNotAvailable.code() {
@@ -281,21 +323,25 @@ async fn fetch(
             continue;
         }
         check(partition.error_code, None)?;
-        let mut known = stretches.iter_mut();
-        let Some(stretch) = known.find(|one| one.partition == partition.partition_index) else {
+        let Some(stretch) =
+            stretches.iter_mut().find(|stretch| stretch.partition == partition.partition_index)
+        else {
             continue;
         };
+
         let end = if is_stable { partition.last_stable_offset } else { partition.high_watermark };
         // Look for a gap only if the whole response is empty: otherwise this partition may just not have fitted.
-        if bytes == 0 && stretch.at < end {
-            let at = TopicPartition::new(name, stretch.partition);
-            let next = gap::next_offset(&node, &at, stretch.at..end, partition).await?;
-            round.has_advanced |= next > stretch.at;
-            round.is_held_back |= next == stretch.at;
-            stretch.at = next.min(stretch.range.end);
+        if bytes == 0 && stretch.position < end {
+            let place = TopicPartition::new(topic, stretch.partition);
+            let next = gap::next_offset(&node, &place, stretch.position..end, partition).await?;
+            round.has_advanced |= next > stretch.position;
+            round.is_held_back |= next == stretch.position;
+            stretch.position = next.min(stretch.range.end);
         }
-        stretch.take_all(partition, show).await;
-        if (end..partition.high_watermark).contains(&stretch.at) {
+        stretch.take_response(partition, show).await;
+
+        // From the last stable offset on, continue with `read_uncommitted`.
+        if (end..partition.high_watermark).contains(&stretch.position) {
             stretch.is_stable = false;
             round.has_advanced = true;
         }
@@ -309,17 +355,21 @@ mod tests {
     use vltava_protocol::wire::records::BatchBuilder;
 
     /// Reads `range` of a partition with offsets 0 to 9, five per batch. Returns the shown offsets and the edge.
-    async fn read(range: Range<Offset>, direction: Direction, most: usize) -> (Vec<Value>, Offset) {
-        let mut stretch = Stretch::new(0, range, direction, most);
+    async fn read(
+        range: Range<Offset>,
+        direction: Direction,
+        keep_max: usize,
+    ) -> (Vec<Value>, Offset) {
+        let mut stretch = Stretch::new(0, range, direction, keep_max);
         for base in [0, 5] {
             let mut batch = BatchBuilder::new().base_offset(base);
             (0..5).for_each(|_| batch.append(0, None, Some(b"x")));
             let bytes = batch.build();
             let batch = split(&bytes).next().expect("there is one").expect("it is whole");
-            if !stretch.is_done() && batch.header().next_offset() > stretch.at {
+            if !stretch.is_done() && batch.header().next_offset() > stretch.position {
                 // Every second record is wanted.
                 stretch
-                    .take(&batch, &|_, record| {
+                    .take_batch(&batch, &|_, record| {
                         (record.offset % 2 == 0).then(|| json!(record.offset))
                     })
                     .await;
@@ -352,7 +402,7 @@ mod tests {
         bytes[22] = 1;
         let batch = split(&bytes).next().expect("there is one").expect("its header is whole");
         let mut stretch = Stretch::new(0, 0..9, Direction::Forth, 1);
-        stretch.take(&batch, &|_, _| None).await;
+        stretch.take_batch(&batch, &|_, _| None).await;
         assert_eq!(stretch.edge(), 5);
         assert_eq!(stretch.into_records().filter(|record| record["error"].is_string()).count(), 1);
     }

@@ -45,28 +45,29 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
 }
 
 fn summary(topic: &MetadataResponseTopic) -> Value {
-    let count = |is: fn(&MetadataResponsePartition) -> bool| {
-        topic.partitions.iter().filter(|one| is(one)).count()
+    let count = |predicate: fn(&MetadataResponsePartition) -> bool| {
+        topic.partitions.iter().filter(|partition| predicate(partition)).count()
     };
     json!({
         "name": topic.name,
         "internal": topic.is_internal,
         "partitions": topic.partitions.len(),
-        "replicas": topic.partitions.iter().map(|one| one.replica_nodes.len()).max(),
-        "lagging": count(|one| one.isr_nodes.len() < one.replica_nodes.len()),
-        "leaderless": count(|one| one.leader_id < 0),
+        "replicas": topic.partitions.iter().map(|partition| partition.replica_nodes.len()).max(),
+        "lagging": count(|partition| partition.isr_nodes.len() < partition.replica_nodes.len()),
+        "leaderless": count(|partition| partition.leader_id < 0),
     })
 }
 
 /// Looks a topic up in fresh metadata.
-pub(super) async fn found(
+pub(super) async fn find_topic(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<MetadataResponseTopic, Fault> {
     Ok(topics::find(cluster, name).await?)
 }
 
-/// The offsets of partitions at one timestamp. Those that cannot be read are left out.
+/// Returns the partitions' offsets at `time`, which may be `EARLIEST` or `LATEST`. Partitions that
+/// cannot be read are left out.
 pub(super) async fn offsets(
     cluster: &mut Cluster,
     places: impl Iterator<Item = TopicPartition>,
@@ -75,21 +76,26 @@ pub(super) async fn offsets(
     Ok(known_offsets(cluster, places, time, UNCOMMITTED).await?)
 }
 
+/// Describes a topic, with the leader, the replicas and the offsets of each partition.
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
-    let topic = found(cluster, &asked.topic).await?;
+    let topic = find_topic(cluster, &asked.topic).await?;
     let places = || {
-        topic.partitions.iter().map(|one| TopicPartition::new(&asked.topic, one.partition_index))
+        topic
+            .partitions
+            .iter()
+            .map(|partition| TopicPartition::new(&asked.topic, partition.partition_index))
     };
     let begins = offsets(cluster, places(), EARLIEST).await?;
     let ends = offsets(cluster, places(), LATEST).await?;
-    let partitions = places().zip(&topic.partitions).map(|(place, one)| {
+
+    let partitions = places().zip(&topic.partitions).map(|(place, partition)| {
         json!({
-            "partition": one.partition_index,
-            "leader": one.leader_id,
-            "epoch": one.leader_epoch,
-            "replicas": one.replica_nodes,
-            "inSync": one.isr_nodes,
-            "offline": one.offline_replicas,
+            "partition": partition.partition_index,
+            "leader": partition.leader_id,
+            "epoch": partition.leader_epoch,
+            "replicas": partition.replica_nodes,
+            "inSync": partition.isr_nodes,
+            "offline": partition.offline_replicas,
             "begin": begins.get(&place),
             "end": ends.get(&place),
         })

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use super::groups::named;
-use super::topics::found;
+use super::groups::topic_name;
+use super::topics::find_topic;
 use vltava_client::Cluster;
 use vltava_client::admin::transactions;
 use vltava_client::cluster::CoordinatorKind;
@@ -35,41 +35,56 @@ pub(super) struct Open {
 
 impl Open {
     /// Whether `other` is the same transaction, seen at another time.
-    fn is(&self, other: &Self) -> bool {
-        let id = |one: &Self| (one.partition, one.producer_id, one.start_offset);
-        self.topic == other.topic && id(self) == id(other)
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.topic == other.topic
+            && self.partition == other.partition
+            && self.producer_id == other.producer_id
+            && self.start_offset == other.start_offset
     }
 }
 
-/// Whether no coordinator will end the transaction. If none lists it, its coordinator may just be moving, or hide it
-/// from the user. It may still commit the transaction, and an abort would lose records.
-fn hangs(one: &Open, owner: Option<&TransactionState>, now: Millis) -> bool {
-    let Some(owner) = owner else { return now - one.last_timestamp > TRANSACTION_TIMEOUT_MAX_MS };
-    let mut topics = owner.topics.iter().filter(|topic| topic.topic == one.topic);
+/// Returns whether no coordinator will end the transaction. `owner` is the coordinator's state for
+/// its producer.
+///
+/// If no coordinator lists the producer, the coordinator may just be moving, or may hide the
+/// transaction from the user. It may still commit it, and an abort would lose records. So such a
+/// transaction hangs only after the longest possible timeout.
+fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> bool {
+    let Some(owner) = owner else {
+        return now - transaction.last_timestamp > TRANSACTION_TIMEOUT_MAX_MS;
+    };
+    let mut topics = owner.topics.iter().filter(|topic| topic.topic == transaction.topic);
     // A coordinator that writes the markers no longer lists the partitions that have theirs.
     !owner.transaction_state.starts_with("Prepare")
-        && !topics.any(|topic| topic.partitions.contains(&one.partition))
+        && !topics.any(|topic| topic.partitions.contains(&transaction.partition))
 }
 
+/// Lists the open transactions, each with its age, whether it `hangs`, and whether it `isLong`.
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
-    let open = open(cluster).await?;
-    let known = if open.is_empty() {
+    let open = find_open(cluster).await?;
+    let owners = if open.is_empty() {
         BTreeMap::new()
     } else {
-        transactions::of_producers(cluster, open.iter().map(|one| one.producer_id).collect())
-            .await?
+        transactions::of_producers(
+            cluster,
+            open.iter().map(|transaction| transaction.producer_id).collect(),
+        )
+        .await?
     };
-    let has_unlisted = open.iter().any(|one| !known.contains_key(&one.producer_id));
+    let has_unlisted =
+        open.iter().any(|transaction| !owners.contains_key(&transaction.producer_id));
     let sees_all = has_unlisted && sees_all_transactions(cluster).await?;
+
     // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
-    let still = self::open(cluster).await?;
-    let rows = open.iter().map(|one| {
-        let owner = known.get(&one.producer_id).map(|(_, state)| state);
-        let mut row = json!(one);
+    let still_open = find_open(cluster).await?;
+    let rows = open.iter().map(|transaction| {
+        let owner = owners.get(&transaction.producer_id).map(|(_, state)| state);
+        let mut row = json!(transaction);
         row["transactionalId"] = json!(owner.map(|state| &state.transactional_id));
         row["timeoutMs"] = json!(owner.map(|state| state.transaction_timeout_ms));
-        let is_open = still.iter().any(|other| other.is(one));
-        row["hangs"] = json!(is_open && (owner.is_some() || sees_all) && hangs(one, owner, now));
+        let is_open = still_open.iter().any(|other| other.is_same_as(transaction));
+        row["hangs"] =
+            json!(is_open && (owner.is_some() || sees_all) && hangs(transaction, owner, now));
         let since = owner.map(|state| state.transaction_start_time_ms).filter(|since| *since >= 0);
         row["ageMs"] = json!(since.map(|since| now - since));
         row["isLong"] =
@@ -80,31 +95,34 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
 }
 
 /// The open transactions of all partitions that the user may see.
-async fn open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
+async fn find_open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
     let mut leaders: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
     for topic in cluster.metadata(None, false).await?.topics {
-        for partition in topic.partitions.iter().filter(|one| one.leader_id >= 0) {
-            let place = TopicPartition::new(named(&topic), partition.partition_index);
+        for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
+            let place = TopicPartition::new(topic_name(&topic), partition.partition_index);
             leaders.entry(partition.leader_id).or_default().push(place);
         }
     }
+
     let mut open = Vec::new();
     for (leader, partitions) in leaders {
         let request = transactions::producers_request(&partitions);
         for topic in cluster.node(leader).await?.ask(&request).await?.topics {
             for partition in &topic.partitions {
                 let producers = partition.active_producers.iter();
-                open.extend(producers.filter(|one| one.current_txn_start_offset >= 0).map(|one| {
-                    Open {
-                        topic: topic.name.clone(),
-                        partition: partition.partition_index,
-                        producer_id: one.producer_id,
-                        producer_epoch: one.producer_epoch,
-                        coordinator_epoch: one.coordinator_epoch,
-                        start_offset: one.current_txn_start_offset,
-                        last_timestamp: one.last_timestamp,
-                    }
-                }));
+                open.extend(
+                    producers.filter(|producer| producer.current_txn_start_offset >= 0).map(
+                        |producer| Open {
+                            topic: topic.name.clone(),
+                            partition: partition.partition_index,
+                            producer_id: producer.producer_id,
+                            producer_epoch: producer.producer_epoch,
+                            coordinator_epoch: producer.coordinator_epoch,
+                            start_offset: producer.current_txn_start_offset,
+                            last_timestamp: producer.last_timestamp,
+                        },
+                    ),
+                );
             }
         }
     }
@@ -115,13 +133,14 @@ async fn open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
 pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Result<Value, Fault> {
     // Check again, since the page may be stale, and the producer at work on its next transaction.
     let listed = list(cluster, now).await?;
-    let is_it = |row: &&Value| {
-        row["isLong"] == true && Open::deserialize(*row).is_ok_and(|one| one.is(asked))
-    };
-    let row = listed["open"].as_array().and_then(|open| open.iter().find(is_it));
+    let rows = listed["open"].as_array();
+    let row = rows
+        .and_then(|rows| rows.iter().find(|row| row["isLong"] == true && is_row_of(row, asked)));
     let id = row
         .and_then(|row| row["transactionalId"].as_str())
         .ok_or_else(|| Fault::wrong("This transaction has ended, or has only just begun."))?;
+
+    // Initializing a producer with this id fences the old one, and aborts its transaction.
     let request = InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
         // No transaction follows, and every broker accepts this timeout.
@@ -130,8 +149,15 @@ pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Res
         producer_epoch: -1,
         ..Default::default()
     };
-    cluster.ask_coordinator(CoordinatorKind::Transaction, id, &request, |it| it.error_code).await?;
+    cluster
+        .ask_coordinator(CoordinatorKind::Transaction, id, &request, |response| response.error_code)
+        .await?;
     Ok(json!({}))
+}
+
+/// Whether a row of [`list`] describes `transaction`.
+fn is_row_of(row: &Value, transaction: &Open) -> bool {
+    Open::deserialize(row).is_ok_and(|listed| listed.is_same_as(transaction))
 }
 
 /// Ends a transaction in one partition by the marker that its coordinator does not send.
@@ -140,14 +166,16 @@ pub(super) async fn abort(
     asked: &Open,
     now: Millis,
 ) -> Result<Value, Fault> {
-    found(cluster, &asked.topic).await?;
+    find_topic(cluster, &asked.topic).await?;
     // Check again, since the page may be stale: a marker would end the producer's next transaction.
     let listed = list(cluster, now).await?;
-    let is_it =
-        |row: &Value| row["hangs"] == true && Open::deserialize(row).is_ok_and(|one| one.is(asked));
-    if !listed["open"].as_array().is_some_and(|open| open.iter().any(is_it)) {
+    let still_hangs = listed["open"]
+        .as_array()
+        .is_some_and(|rows| rows.iter().any(|row| row["hangs"] == true && is_row_of(row, asked)));
+    if !still_hangs {
         return Err(Fault::wrong("This transaction does not hang any more."));
     }
+
     let leader = cluster.leader(&asked.topic, asked.partition);
     let leader = leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?;
     let epoch = i16::try_from(asked.producer_epoch).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Lists destructive acts, and takes one back, as `vltava undo` does.
+//! Lists destructive changes, and takes one back, as `vltava undo` does.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,6 +21,8 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(Survey::take(cluster, None).await?.to_json())
 }
 
+/// Plans how to undo a change, and carries the plan out if it equals the one that the user
+/// confirmed.
 pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     let survey = Survey::take(cluster, None).await?;
     let entry = survey
@@ -30,6 +32,7 @@ pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, 
         .ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
     let names = Names { records: asked.name.clone(), namesake: None };
     let plan = Plan::of(cluster, &survey, &entry, &names).await?;
+
     let mut steps =
         Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));
     let shown = |steps: &[String]| json!({"steps": steps, "warnings": plan.doubts});

@@ -20,15 +20,15 @@ pub(super) const BODY_MAX: Duration = Duration::from_secs(60);
 const ENTRIES_MAX: usize = 10_000;
 
 /// A list of at most [`ENTRIES_MAX`] entries.
-pub(super) struct Few<T>(pub(super) Vec<T>);
+pub(super) struct BoundedList<T>(pub(super) Vec<T>);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Few<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for BoundedList<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_seq(Self(Vec::new()))
     }
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedList<T> {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -60,7 +60,8 @@ impl From<Unread> for Failure {
     }
 }
 
-/// The next piece of a body, or its end; nothing if neither has come by `end`.
+/// Waits for the next piece of a body. Returns `Some(Ok(None))` at the end of the body, and `None`
+/// if nothing has come by the deadline `end`.
 pub(super) async fn piece(
     upload: &mut Upload,
     end: Instant,

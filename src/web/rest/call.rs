@@ -58,20 +58,17 @@ impl<'a> Call<'a> {
         if self.head.is_from_other_site() && self.head.header("Origin").is_none() {
             return Err(Failure::new(Failure::DENIED, "A page of another site may not ask this."));
         }
-        match self
-            .content_type()
-            .filter(|name| !name.ends_with("json") && name != "application/octet-stream")
-        {
-            Some(name)
-                if self.head.header("Content-Length") != Some("0") && self.method() != "GET" =>
-            {
-                Err(Failure::new(
-                    415,
-                    format!("The Content-Type must be {JSON} or one of Kafka's, not {name}."),
-                ))
-            }
-            _ => Ok(()),
+
+        let Some(name) = self.content_type() else { return Ok(()) };
+        let is_accepted = name.ends_with("json") || name == "application/octet-stream";
+        let has_no_body = self.head.header("Content-Length") == Some("0") || self.method() == "GET";
+        if is_accepted || has_no_body {
+            return Ok(());
         }
+        Err(Failure::new(
+            415,
+            format!("The Content-Type must be {JSON} or one of Kafka's, not {name}."),
+        ))
     }
 
     /// The query as it was sent.
@@ -155,7 +152,7 @@ impl Answer {
     }
 
     /// Converts the answer to an HTTP reply. Only a short refusal comes without a memory reservation (`ticket`).
-    pub(super) fn into_reply(self, usual_type: &'static str, ticket: Option<Ticket>) -> Reply {
+    pub(super) fn into_reply(self, default_type: &'static str, ticket: Option<Ticket>) -> Reply {
         let (body, time_max) = match (self.content, ticket) {
             (Content::Pieces(pieces), ticket) => {
                 (Body::streamed(pieces).holding(ticket), STREAM_MAX + 3 * BODY_MAX)
@@ -163,11 +160,12 @@ impl Answer {
             (Content::Whole(body), None) => (Body::whole(body), BODY_MAX),
             (Content::Whole(body), Some(ticket)) => match ticket.send(body) {
                 Some(body) => (body, BODY_MAX),
-                None => return Self::from(Failure::busy()).into_reply(usual_type, None),
+                None => return Self::from(Failure::busy()).into_reply(default_type, None),
             },
         };
+
         let headers = [
-            ("Content-Type", self.media_type.unwrap_or(usual_type)),
+            ("Content-Type", self.media_type.unwrap_or(default_type)),
             ("Cache-Control", "no-store"),
             ("X-Content-Type-Options", "nosniff"),
         ];

@@ -22,9 +22,9 @@ use vltava_runtime::task;
 
 /// The client id of all requests, for quotas and logs.
 pub(super) const CLIENT_ID: &str = vltava_requests::api::injected::REST_CLIENT_ID;
-/// How many calls of one user at one address work at once; more wait for [`PLACE_WAIT`].
+/// How many calls of one user at one address work at once; more wait for [`PERMIT_WAIT`].
 const CALLS_MAX: usize = 8;
-const PLACE_WAIT: Duration = Duration::from_secs(30);
+const PERMIT_WAIT: Duration = Duration::from_secs(30);
 /// How many users and addresses keep their connections, and for how long after their last call.
 const USERS_MAX: usize = 128;
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -35,7 +35,7 @@ type Key = (String, bool, Groups, IpAddr);
 /// The connections of one user at one address.
 struct User {
     idle: RefCell<Vec<(Cluster, Producer)>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     used: Cell<Instant>,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Clients {
 pub(super) struct Lease {
     client: Option<(Cluster, Producer)>,
     user: Rc<User>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Clients {
@@ -61,43 +61,57 @@ impl Clients {
             loop {
                 sleep(IDLE_MAX / 4).await;
                 let Some(clients) = watched.upgrade() else { return };
-                let is_kept = |user: &Rc<User>| {
-                    Rc::strong_count(user) > 1 || user.used.get().elapsed() < IDLE_MAX
-                };
-                clients.users.borrow_mut().retain(|_, user| is_kept(user));
+                clients.users.borrow_mut().retain(|_, user| {
+                    let has_lease = Rc::strong_count(user) > 1;
+                    has_lease || user.used.get().elapsed() < IDLE_MAX
+                });
             }
         });
         clients
     }
 
+    /// Lends one of `caller`'s clients to a call. Waits while the user has `CALLS_MAX` calls under
+    /// way.
     pub(super) async fn lease(&self, caller: &Caller) -> Result<Lease, Failure> {
         let user = self.user(caller);
-        let place = timeout(PLACE_WAIT, user.places.clone().acquire_owned())
+        let permit = timeout(PERMIT_WAIT, user.permits.clone().acquire_owned())
             .await
             .ok()
             .and_then(Result::ok)
             .ok_or_else(Failure::busy)?;
-        let known = user.idle.borrow_mut().pop();
-        let new = || (self.registry.cluster(caller, CLIENT_ID.to_owned()), Producer::new());
-        Ok(Lease { client: Some(known.unwrap_or_else(new)), user, _place: place })
+        let idle = user.idle.borrow_mut().pop();
+        let client = idle.unwrap_or_else(|| {
+            (self.registry.cluster(caller, CLIENT_ID.to_owned()), Producer::new())
+        });
+        Ok(Lease { client: Some(client), user, _permit: permit })
     }
 
+    /// Returns the pool of `caller`, and creates it if necessary.
     fn user(&self, caller: &Caller) -> Rc<User> {
-        let who = &caller.principal;
-        let key =
-            (who.as_str().to_owned(), who.is_by_token(), who.groups().clone(), caller.address);
+        let principal = &caller.principal;
+        let key = (
+            principal.as_str().to_owned(),
+            principal.is_by_token(),
+            principal.groups().clone(),
+            caller.address,
+        );
         let mut users = self.users.borrow_mut();
         if users.len() >= USERS_MAX && !users.contains_key(&key) {
             // Evict only an idle user. The number of active users is bounded by the listener's connection limit.
             let idle = users.iter().filter(|(_, user)| Rc::strong_count(user) == 1);
             let idlest = idle.min_by_key(|(_, user)| user.used.get()).map(|(key, _)| key.clone());
-            idlest.and_then(|key| users.remove(&key));
+            if let Some(key) = idlest {
+                users.remove(&key);
+            }
         }
-        let new = || {
-            let places = Arc::new(Semaphore::new(CALLS_MAX));
-            Rc::new(User { idle: RefCell::default(), places, used: Cell::new(Instant::now()) })
-        };
-        users.entry(key).or_insert_with(new).clone()
+
+        users
+            .entry(key)
+            .or_insert_with(|| {
+                let permits = Arc::new(Semaphore::new(CALLS_MAX));
+                Rc::new(User { idle: RefCell::default(), permits, used: Cell::new(Instant::now()) })
+            })
+            .clone()
     }
 }
 

@@ -25,8 +25,9 @@ impl Failure {
 
     pub(super) fn new(code: u32, message: impl AsRef<str>) -> Self {
         let message = message.as_ref();
-        let is_end = |at: &usize| message.is_char_boundary(*at);
-        let end = (0..=message.len().min(MESSAGE_BYTES_MAX)).rfind(is_end).unwrap_or(0);
+        let end = (0..=message.len().min(MESSAGE_BYTES_MAX))
+            .rfind(|&index| message.is_char_boundary(index))
+            .unwrap_or(0);
         let dots = if end < message.len() { "…" } else { "" };
         Self { code, message: format!("{}{dots}", &message[..end]) }
     }
@@ -46,7 +47,7 @@ impl Failure {
     }
 
     /// A transient error: the same request may succeed later.
-    pub(super) fn passing(message: impl AsRef<str>) -> Self {
+    pub(super) fn transient(message: impl AsRef<str>) -> Self {
         Self::new(50003, message)
     }
 
@@ -71,7 +72,7 @@ impl From<logins::Refusal> for Failure {
             logins::Refusal::Wrong => {
                 Self::new(40101, "The login is no longer valid. Log in again.")
             }
-            logins::Refusal::Unavailable => Self::passing("The login cannot be checked now."),
+            logins::Refusal::Unavailable => Self::transient("The login cannot be checked now."),
         }
     }
 }
@@ -116,7 +117,7 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         match refusal.status {
             401 | 403 => Self::new(Self::DENIED, refusal.message),
-            500.. => Self::passing(refusal.message),
+            500.. => Self::transient(refusal.message),
             _ => Self::new(42207, format!("There is no schema to write with: {refusal}")),
         }
     }

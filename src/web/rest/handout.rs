@@ -5,8 +5,8 @@
 use std::ops::ControlFlow;
 
 use base64::Engine;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::payload::{BASE64, Embedded};
@@ -42,11 +42,14 @@ pub(super) struct Handout {
 struct Limits {
     /// The limit for all records of a response together, unless there is only one.
     answer: usize,
+    /// The limit for one decompressed batch.
     unpacked: usize,
+    /// The limit for the JSON of one record. Its key and its value get half each.
     record: usize,
 }
 
-/// Builds a response from the records of `chunks` that fit into `bytes_max`, and at least one.
+/// Builds a response from those records of `chunks` that fit into `bytes_max`, and from at least
+/// one. The schemas are looked up first, then the JSON is written on a worker thread.
 pub(super) async fn make(
     schemas: &Schemas,
     chunks: Vec<Chunk>,
@@ -56,20 +59,24 @@ pub(super) async fn make(
     let budget = schemas.source.registry.budget();
     let unpacked = budget.scaled(UNPACKED_BYTES).min(UNPACKED_BYTES_MAX);
     let limits = Limits { answer: bytes_max, unpacked, record: budget.scaled(RECORD_BYTES) };
+
     let mut readers = Readers::default();
     if matches!(form, Embedded::Schema(_)) {
         let chunks = chunks.clone();
-        for (topic, part, id) in schemas.source.compute(move || ids(&chunks, limits)).await? {
+        for (topic, part, id) in schemas.source.compute(move || schema_ids(&chunks, limits)).await?
+        {
             if readers.learn(schemas, (&topic, part), id).await.is_err() || readers.is_full() {
                 break;
             }
         }
     }
+
     Ok(schemas.source.work(move |job| write(&chunks, form, &readers, limits, job)).await?)
 }
 
-/// The first schema ids that the records name, in order, each with its topic and whether it is for key or value.
-fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
+/// Returns the distinct schema ids of the records that may fit into the response, in order, each
+/// with its topic and whether it is for the key or the value.
+fn schema_ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
     let mut ids: Vec<(&str, Part, SchemaId)> = Vec::new();
     let mut bytes = 0;
     for chunk in chunks {
@@ -78,9 +85,9 @@ fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
             for part in [Part::Key, Part::Value] {
                 let frame =
                     framed(record, part).and_then(|(header, data)| Frame::read(header, data).ok());
-                let named = frame.map(|frame| (&*chunk.place.topic, part, frame.id));
-                if let Some(named) = named.filter(|named| !ids.contains(named)) {
-                    ids.push(named);
+                let entry = frame.map(|frame| (&*chunk.place.topic, part, frame.id));
+                if let Some(entry) = entry.filter(|entry| !ids.contains(entry)) {
+                    ids.push(entry);
                 }
             }
             bytes += record.size_in_bytes;
@@ -97,6 +104,8 @@ fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
     ids.into_iter().map(|(topic, part, id)| (topic.to_owned(), part, id)).collect()
 }
 
+/// Writes the records of `chunks` as JSON, until the response is full, `job` is over, or a record
+/// cannot be read. The first record is written whatever its size.
 fn write(
     chunks: &[Chunk],
     form: Embedded,
@@ -110,30 +119,30 @@ fn write(
         let topic = json!(chunk.place.topic);
         let mut end = chunk.position;
         let mut is_cut = false;
+
         let read = chunk.records_within(limits.unpacked, |_, record| {
-            let partition = place.partition;
-let offset = record.offset;
-            let part = |part| {
-                let json = content(record, (&place.topic, part), form, readers, limits.record / 2);
-                json.map_err(|why| unreadable(chunk, part, offset, &why))
-            };
-            let text = part(Part::Key).and_then(|key| {
-                let value = part(Part::Value)?;
-                Ok(format!(r#"{{"topic":{topic},"key":{key},"value":{value},"partition":{partition},"offset":{offset}}}"#))
-            });
-            match text {
+            let offset = record.offset;
+            match record_to_json(chunk, &topic, record, form, readers, limits) {
                 Ok(text) if handout.records.is_empty() => handout.records = text.into_bytes(),
-                Ok(text) if handout.records.len() + text.len() < limits.answer && !job.is_over() => {
+                Ok(text)
+                    if handout.records.len() + text.len() < limits.answer && !job.is_over() =>
+                {
                     handout.records.push(b',');
                     handout.records.extend_from_slice(text.as_bytes());
                 }
-                other => (handout.stop, is_cut) = (other.err(), true),
+                left_out => {
+                    handout.stop = left_out.err();
+                    is_cut = true;
+                    end = offset;
+                    return ControlFlow::Break(());
+                }
             }
-            end = if is_cut { offset } else { offset + 1 };
-            if is_cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            end = offset + 1;
+            ControlFlow::Continue(())
         });
+
         match read {
-            Ok(behind) if !is_cut => end = behind,
+            Ok(chunk_end) if !is_cut => end = chunk_end,
             Ok(_) => {}
             Err(error) => {
                 let why = format!("The batch at offset {end} of {place} cannot be read: {error}");
@@ -149,27 +158,53 @@ let offset = record.offset;
     handout
 }
 
-/// A key or a value as JSON.
-fn content(
+/// Returns the JSON of one record of `chunk`. `topic` is the chunk's topic as JSON.
+fn record_to_json(
+    chunk: &Chunk,
+    topic: &Value,
     record: &Record<'_>,
-    (topic, part): (&str, Part),
+    form: Embedded,
+    readers: &Readers,
+    limits: Limits,
+) -> Result<String, Failure> {
+    let partition = chunk.place.partition;
+    let offset = record.offset;
+    let to_json = |part| {
+        part_to_json(record, &chunk.place.topic, part, form, readers, limits.record / 2)
+            .map_err(|why| unreadable(chunk, part, offset, &why))
+    };
+    let key = to_json(Part::Key)?;
+    let value = to_json(Part::Value)?;
+    Ok(format!(
+        r#"{{"topic":{topic},"key":{key},"value":{value},"partition":{partition},"offset":{offset}}}"#
+    ))
+}
+
+/// Returns a record's key or value as JSON in the embedded format `form`. Fails if that has more
+/// than `bytes_max` bytes.
+fn part_to_json(
+    record: &Record<'_>,
+    topic: &str,
+    part: Part,
     form: Embedded,
     readers: &Readers,
     bytes_max: usize,
 ) -> Result<String, Refusal> {
     let Some((header, data)) = framed(record, part) else { return Ok("null".to_owned()) };
-    let check = |bytes: usize| {
+    let check_size = |bytes: usize| {
         if bytes <= bytes_max {
             Ok(())
         } else {
             Err(Refusal::invalid(format!("its JSON has more than {} MiB", bytes_max >> 20)))
         }
     };
+
     // Allow for escaping: a control character takes six bytes in a JSON string.
     let may_be_text =
         form == Embedded::Text || matches!((form, part), (Embedded::Schema(_), Part::Key));
     let controls = if may_be_text { data.iter().filter(|byte| **byte < b' ').count() } else { 0 };
-    check(data.len() + 5 * controls)?;
+    check_size(data.len() + 5 * controls)?;
+
     let json = match form {
         Embedded::Binary => format!("\"{}\"", BASE64.encode(data)),
         Embedded::Json => {
@@ -190,7 +225,7 @@ fn content(
             _ => readers.decode((topic, part), header, data, Style::Exact)?.value.to_string(),
         },
     };
-    check(json.len()).map(|()| json)
+    check_size(json.len()).map(|()| json)
 }
 
 fn unreadable(chunk: &Chunk, part: Part, offset: Offset, why: &Refusal) -> Failure {
@@ -198,7 +233,7 @@ fn unreadable(chunk: &Chunk, part: Part, offset: Offset, why: &Refusal) -> Failu
         format!("The {} at offset {offset} of {} cannot be read: {why}.", part.name(), chunk.place);
     match why.status {
         401 | 403 => Failure::new(Failure::DENIED, message),
-        500.. => Failure::passing(message),
+        500.. => Failure::transient(message),
         _ => Failure::new(
             50002,
             format!("{message} To skip it, set the position to {}.", offset + 1),

@@ -27,12 +27,12 @@ use vltava_protocol::types::{Offset, TopicPartition};
 /// How long a command waits for the consumer to join its group.
 const JOIN_MAX: Duration = Duration::from_secs(20);
 /// How often a wait for records checks whether its caller is still there.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The backoff after an error between commands. The next command meets the error again, and reports it.
 const ERROR_PAUSE: Duration = Duration::from_secs(3);
 
 /// The commands of an instance.
-pub(super) enum Order {
+pub(super) enum Command {
     /// Subscribes to these topics or assigns these partitions; none unsubscribes.
     Choose(Option<Subject>),
     Subscription,
@@ -51,7 +51,7 @@ pub(super) enum Order {
 }
 
 pub(super) type Reply = oneshot::Sender<Result<Answer, Failure>>;
-pub(super) type Mailbox = mpsc::Receiver<(Order, Reply)>;
+pub(super) type Mailbox = mpsc::Receiver<(Command, Reply)>;
 
 /// A consumer instance.
 pub(super) struct Instance {
@@ -78,39 +78,43 @@ fn idle() -> Failure {
 /// The answer without records.
 pub(super) fn no_records(form: Embedded) -> Answer {
     let mut answer = Answer::from(json!([]));
-    answer.media_type = Some(form.names().1);
+    answer.media_type = Some(form.media_type());
     answer
 }
 
 impl Instance {
-    /// Serves until the instance is closed, or has had no command for `lifetime`. Then releases its slot, `place`.
+    /// Executes commands until the instance is closed, or has had no command for `lifetime`. Then
+    /// leaves the group and releases `slot`, its place among the broker's instances.
     pub(super) async fn run(
         mut self,
         mut mailbox: Mailbox,
         lifetime: Duration,
-        place: OwnedSemaphorePermit,
+        slot: OwnedSemaphorePermit,
     ) {
         let mut expiry = Instant::now() + lifetime;
-        let closer = loop {
+        let close_reply = loop {
             let wake = self.maintain().await.map_or(expiry, |wake| wake.min(expiry));
             tokio::select! {
-                biased;
-                message = mailbox.recv() => match message {
-                    Some((Order::Close, reply)) => break Some(reply),
-                    Some((order, reply)) => Box::pin(self.obey(order, reply, &mailbox)).await,
-                    None => break None,
-                },
-                () = sleep_until(wake) => match wake < expiry {
-                    true => continue,
-                    false => break None,
-                },
+                            biased;
+                            message = mailbox.recv() => match message {
+                                Some((Command::Close, reply)) => break Some(reply),
+                                Some((order, reply)) => Box::pin(self.execute(order, reply, &mailbox)).await,
+                                None => break None,
+                            },
+            () = sleep_until(wake) => {
+                if wake < expiry {
+                    continue;
+                }
+                break None;
             }
+                        }
             expiry = Instant::now() + lifetime;
         };
+
         drop(mailbox);
         self.leave().await;
-        drop(place);
-        if let Some(reply) = closer {
+        drop(slot);
+        if let Some(reply) = close_reply {
             let _ = reply.send(Ok(Answer::done()));
         }
     }
@@ -130,30 +134,34 @@ impl Instance {
         }
     }
 
-    async fn obey(&mut self, order: Order, reply: Reply, mailbox: &Mailbox) {
+    async fn execute(&mut self, order: Command, reply: Reply, mailbox: &Mailbox) {
         let outcome = match order {
-            Order::Choose(subject) => self.choose(subject).await,
+            Command::Choose(subject) => self.choose(subject).await,
             // Skip the command: its caller has already been told that it failed.
             _ if reply.is_closed() => return,
-            Order::Read { end, bytes_max } => {
+            Command::Read { end, bytes_max } => {
                 return self.read(end, bytes_max, reply, mailbox).await;
             }
-            Order::Subscription => Ok(self.subscription().into()),
-            Order::Assignment => self.assignment().await,
-            Order::Commit(offsets) => self.commit(offsets).await,
-            Order::Committed(places) => self.committed(&places).await,
-            Order::Seek(starts) => self.seek(|_| starts).await,
-            Order::SeekAll(start) => {
-                self.seek(|all| all.iter().map(|place| (place.clone(), start)).collect()).await
+            Command::Subscription => Ok(self.subscription().into()),
+            Command::Assignment => self.assignment().await,
+            Command::Commit(offsets) => self.commit(offsets).await,
+            Command::Committed(places) => self.committed(&places).await,
+            Command::Seek(starts) => self.seek(|_| starts).await,
+            Command::SeekAll(start) => {
+                self.seek(|assigned| assigned.iter().map(|place| (place.clone(), start)).collect())
+                    .await
             }
-            Order::Close => Ok(Answer::done()),
+            Command::Close => Ok(Answer::done()),
         };
         let _ = reply.send(outcome);
     }
 
+    /// Replaces the subscription or the assignment by starting a new consumer. `None` only closes
+    /// the old consumer. A new manual assignment keeps the positions of the partitions that it
+    /// retains.
     async fn choose(&mut self, subject: Option<Subject>) -> Result<Answer, Failure> {
         let is_manual = |subject: &Subject| matches!(subject, Subject::Partitions(_));
-        let mut kept = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         if let (Some(consumer), Some(subject)) = (&self.consumer, &subject) {
             if *subject == self.settings.subject {
                 return Ok(Answer::done());
@@ -164,9 +172,10 @@ impl Instance {
                 ));
             }
             if is_manual(subject) {
-                kept = consumer.consumed().clone();
+                positions = consumer.consumed().clone();
             }
         }
+
         self.leave().await;
         let Some(subject) = subject else { return Ok(Answer::done()) };
         self.settings.subject = subject;
@@ -175,7 +184,7 @@ impl Instance {
             self.leave().await;
             return Err(failure);
         }
-        for (place, (offset, _)) in kept {
+        for (place, (offset, _)) in positions {
             consumer.seek_to(&place, Start::At(offset));
         }
         Ok(Answer::done())
@@ -201,6 +210,8 @@ impl Instance {
         Ok(json!({"partitions": places.collect::<Vec<_>>()}).into())
     }
 
+    /// Moves the consumer's positions. `starts` gets the assigned partitions, and returns the new
+    /// positions. Nothing moves if any of these is in a partition that is not assigned.
     async fn seek(
         &mut self,
         starts: impl FnOnce(&[TopicPartition]) -> Vec<(TopicPartition, Start)>,
@@ -208,7 +219,7 @@ impl Instance {
         let consumer = self.consumer.as_mut().ok_or_else(idle)?;
         let places = assigned(consumer)
             .await?
-            .ok_or_else(|| Failure::passing("The instance has not joined yet."))?;
+            .ok_or_else(|| Failure::transient("The instance has not joined yet."))?;
         let starts = starts(&places);
         if let Some((place, _)) =
             starts.iter().find(|(place, _)| places.binary_search(place).is_err())
@@ -217,6 +228,7 @@ impl Instance {
                 "The partition {place} is not assigned to this instance."
             )));
         }
+
         for (place, start) in starts {
             consumer.seek_to(&place, start);
         }
@@ -225,6 +237,8 @@ impl Instance {
         Ok(Answer::done())
     }
 
+    /// Commits `offsets`, each with its metadata, or with `None` the consumer's own positions. An
+    /// instance without a consumer commits as a client outside the group.
     async fn commit(
         &mut self,
         offsets: Option<Vec<(TopicPartition, Offset, String)>>,
@@ -234,6 +248,7 @@ impl Instance {
             .as_ref()
             .map_or(Some(Committer::default()), Consumer::committer)
             .ok_or_else(|| illegal("The instance is not a member of its group at the moment."))?;
+
         match (offsets, &mut self.consumer) {
             (Some(offsets), _) => {
                 let positions = offsets
@@ -258,47 +273,54 @@ impl Instance {
     }
 
     async fn committed(&mut self, places: &[TopicPartition]) -> Result<Answer, Failure> {
-        let offsets = committed(&mut self.cluster, &self.group, Some(places)).await?.into_iter().map(|(place, one)| {
-            json!({"topic": place.topic, "partition": place.partition, "offset": one.offset, "metadata": one.metadata})
-        });
+        let committed = committed(&mut self.cluster, &self.group, Some(places)).await?;
+        let offsets = committed.into_iter().map(|(place, commit)| {
+    json!({"topic": place.topic, "partition": place.partition, "offset": commit.offset, "metadata": commit.metadata})
+});
         Ok(json!({"offsets": offsets.collect::<Vec<_>>()}).into())
     }
 
-    /// Answers with the first records that arrive. The next command ends the wait, since the user may have given it up.
+    /// Answers with the first records that arrive before `end`, or else with an empty list. The
+    /// next command ends the wait, since the user may have given up on this one.
     async fn read(&mut self, end: Instant, bytes_max: usize, reply: Reply, mailbox: &Mailbox) {
         let Some(consumer) = &mut self.consumer else { return drop(reply.send(Err(idle()))) };
         loop {
             // Even the shortest wait starts a fetch, and collects the response to an earlier one.
-            let look = end.clamp(Instant::now() + LOOK_EVERY / 10, Instant::now() + LOOK_EVERY);
-            let polled = consumer.poll(Some(look)).await;
+            let poll_end =
+                end.clamp(Instant::now() + POLL_INTERVAL / 10, Instant::now() + POLL_INTERVAL);
+            let polled = consumer.poll(Some(poll_end)).await;
             while consumer.event().is_some() {}
             let mut chunks = match polled {
                 Ok(chunk) => Vec::from_iter(chunk),
                 Err(error) => return drop(reply.send(Err(error.into()))),
             };
             chunks.extend(consumer.take_buffered());
+
             // Check the rights again: some chunks were fetched for an earlier call.
             if let Err(failure) = check_readable(&self.schemas.source, &chunks).await {
                 settle(consumer, chunks, &[]);
                 return drop(reply.send(Err(failure)));
             }
+
             if !chunks.is_empty() {
                 let making = handout::make(&self.schemas, chunks.clone(), self.form, bytes_max);
-                let made =
+                let handout =
                     consumer.run_while_heartbeating(making).await.unwrap_or_else(|failure| {
                         handout::Handout { stop: Some(failure), ..Default::default() }
                     });
-                if !made.records.is_empty() {
-                    let has_left = consumer
-                        .run_while_heartbeating(deliver(made.records, self.form, reply))
+                if !handout.records.is_empty() {
+                    let was_sent = consumer
+                        .run_while_heartbeating(deliver(handout.records, self.form, reply))
                         .await;
-                    return settle(consumer, chunks, if has_left { &made.ends } else { &[] });
+                    return settle(consumer, chunks, if was_sent { &handout.ends } else { &[] });
                 }
-                settle(consumer, chunks, &made.ends);
-                if let Some(failure) = made.stop {
+                // Nothing to send, but the chunks may have had control records that are now passed.
+                settle(consumer, chunks, &handout.ends);
+                if let Some(failure) = handout.stop {
                     return drop(reply.send(Err(failure)));
                 }
             }
+
             if Instant::now() >= end || reply.is_closed() || !mailbox.is_empty() {
                 return drop(reply.send(Ok(no_records(self.form))));
             }
@@ -312,7 +334,8 @@ async fn maintain(consumer: &mut Consumer) -> Result<Instant, ConsumerError> {
     outcome
 }
 
-/// The partitions of a consumer, in order; none if it does not get to join its group in time.
+/// Waits until the consumer has its partitions and their positions, at most for `JOIN_MAX`. Returns
+/// the partitions in order, or `None` if it has not joined its group by then.
 async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>, Failure> {
     let end = Instant::now() + JOIN_MAX;
     loop {
@@ -325,20 +348,20 @@ async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>
         if (places.is_some() && consumer.has_positions()) || Instant::now() >= end {
             return Ok(places);
         }
-        sleep_until(Instant::now() + LOOK_EVERY).await;
+        sleep_until(Instant::now() + POLL_INTERVAL).await;
     }
 }
 
 /// Answers with records. Returns whether the whole answer was sent.
 async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
-    let (sent, has_left) = oneshot::channel();
+    let (sent, was_sent) = oneshot::channel();
     records.insert(0, b'[');
     records.push(b']');
     let mut answer = Answer::new(200, records);
-    answer.media_type = Some(form.names().1);
+    answer.media_type = Some(form.media_type());
     answer.sent = Some(sent);
     drop(reply.send(Ok(answer)));
-    matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))
+    matches!(timeout(2 * BODY_MAX, was_sent).await, Ok(Ok(())))
 }
 
 /// Fails unless the user may read the topics of `chunks` now.
@@ -353,7 +376,7 @@ async fn check_readable(
                 return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()).into());
             }
             None => {
-                return Err(Failure::passing(
+                return Err(Failure::transient(
                     "Open Policy Agent gives no decision right now: try again.",
                 ));
             }
@@ -364,13 +387,16 @@ async fn check_readable(
 
 /// Marks each leading chunk as consumed up to its offset in `ends`, and puts unsent records back into the consumer.
 fn settle(consumer: &mut Consumer, mut chunks: Vec<Chunk>, ends: &[Offset]) {
-    for (chunk, &end) in chunks.iter_mut().zip(ends).filter(|(chunk, end)| **end > chunk.position) {
-        consumer.mark_consumed(chunk, end);
-        chunk.position = end;
+    for (chunk, &end) in chunks.iter_mut().zip(ends) {
+        if end > chunk.position {
+            consumer.mark_consumed(chunk, end);
+            chunk.position = end;
+        }
     }
-    for chunk in
-        chunks.into_iter().rev().filter(|chunk| !chunk.end().is_ok_and(|end| end <= chunk.position))
-    {
-        consumer.put_back(chunk);
+    for chunk in chunks.into_iter().rev() {
+        let is_exhausted = chunk.end().is_ok_and(|end| end <= chunk.position);
+        if !is_exhausted {
+            consumer.put_back(chunk);
+        }
     }
 }

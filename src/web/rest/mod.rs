@@ -98,7 +98,7 @@ impl Rest {
         matches!(path.split('/').nth(1), Some("v3" | "kafka" | "topics" | "consumers" | "brokers"))
     }
 
-    /// Answers a request of `caller`.
+    /// Answers a request of `caller`, who has been authenticated by `login`.
     pub(crate) async fn answer(
         &self,
         head: &Head,
@@ -113,6 +113,7 @@ impl Rest {
         let host =
             head.header("Host").filter(|host| host.len() <= HOST_BYTES_MAX).unwrap_or("localhost");
         let base_url = format!("{protocol}://{host}");
+
         let media_type = call::media_type(head);
         let ticket = Ticket::take(self.0.registry.share(caller), upload.peer()).await;
         let Some(ticket) = ticket else {
@@ -130,20 +131,23 @@ impl Rest {
     }
 }
 
+/// Reads the body of a call and passes it to API v3 or v2. A produce stream reads its own body.
+/// Gives up if the client leaves, or after `CALL_MAX`.
 async fn route(call: &mut Call<'_>, upload: Upload) -> Result<Answer, Failure> {
     let segments = call.segments();
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
-    let of_v3 = match &path[..] {
+    let v3_path = match &path[..] {
         ["v3", rest @ ..] | ["kafka", "v3", rest @ ..] => Some(rest),
         _ => None,
     };
     call.check_browser()?;
     if let ("POST", Some(["clusters", cluster, "topics", topic, "records"])) =
-        (call.method(), of_v3)
+        (call.method(), v3_path)
     {
         v3::check_cluster(call, cluster)?;
         return v3::produce::stream(call, topic, upload).await;
     }
+
     call.body = call.ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await?;
     let values = values_in(&call.body);
     let has_records = matches!(path[..], ["topics", ..] | [.., "records:batch"]);
@@ -153,15 +157,22 @@ async fn route(call: &mut Call<'_>, upload: Upload) -> Result<Answer, Failure> {
     if !call.ticket.reserve(cost(call.body.len(), values)).await {
         return Err(Failure::busy());
     }
+
     let call = &*call;
     let answering = async {
-        match of_v3 {
+        match v3_path {
             Some(path) => Box::pin(v3::route(call, path)).await,
             None => Box::pin(v2::route(call, &path)).await,
         }
     };
-    let late = |_| Failure::passing("The call has taken too long. Its changes may have been made.");
-    let gone =
-        || Failure::new(408, "The client has closed its connection. Changes may have been made.");
-    call.ticket.while_wanted(timeout(CALL_MAX, answering)).await.ok_or_else(gone)?.map_err(late)?
+    match call.ticket.while_wanted(timeout(CALL_MAX, answering)).await {
+        Some(Ok(outcome)) => outcome,
+        Some(Err(_)) => {
+            Err(Failure::transient("The call has taken too long. Its changes may have been made."))
+        }
+        None => Err(Failure::new(
+            408,
+            "The client has closed its connection. Changes may have been made.",
+        )),
+    }
 }

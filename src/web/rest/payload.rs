@@ -24,15 +24,17 @@ const VALUES_MAX: usize = 500_000;
 /// The memory of a header besides its bytes.
 const HEADER_BYTES: usize = 128;
 
-/// The memory that the records of one call have taken.
-pub(super) struct Effort {
+/// Accounts for the memory that the encoded records of one call take.
+pub(super) struct EncodingMemory {
+    /// The size of all encoded keys, values and headers so far.
     bytes: usize,
     /// The bytes by which the encoded records exceed the size of their JSON.
     grown: usize,
+    /// The reservation for `grown`. The rest is covered by the reservation for the request's body.
     room: Held,
 }
 
-impl Effort {
+impl EncodingMemory {
     pub(super) const fn begin(room: Held) -> Self {
         Self { bytes: 0, grown: 0, room }
     }
@@ -95,13 +97,15 @@ const FORMS: [(Embedded, &str, &str); 6] = [
 ];
 
 impl Embedded {
-    /// The form of this name, in upper or lower case.
-    pub(super) fn named(name: &str) -> Result<Self, Failure> {
-        let found = FORMS.iter().find(|(_, known, _)| known.eq_ignore_ascii_case(name));
-        let names = || FORMS.map(|(_, name, _)| name).join(", ");
-        found
-            .map(|(form, ..)| *form)
-            .ok_or_else(|| Failure::wrong(format!("{name} is not one of {}.", names())))
+    /// Parses the name of an embedded format, in upper or lower case.
+    pub(super) fn from_name(name: &str) -> Result<Self, Failure> {
+        if let Some((form, ..)) =
+            FORMS.iter().find(|(_, form_name, _)| form_name.eq_ignore_ascii_case(name))
+        {
+            return Ok(*form);
+        }
+        let names = FORMS.map(|(_, name, _)| name).join(", ");
+        Err(Failure::wrong(format!("{name} is not one of {names}.")))
     }
 
     /// The forms whose media types stand in the value of a header.
@@ -112,10 +116,14 @@ impl Embedded {
             .map(|(form, ..)| form)
     }
 
-    /// The name of this embedded format, and its media type.
-    pub(super) fn names(self) -> (&'static str, &'static str) {
-        let found = FORMS.into_iter().find(|(form, ..)| *form == self);
-        found.map(|(_, name, media_type)| (name, media_type)).unwrap_or_default()
+    /// The name of this embedded format, such as `AVRO`.
+    pub(super) fn name(self) -> &'static str {
+        FORMS.into_iter().find(|(form, ..)| *form == self).map_or("", |(_, name, _)| name)
+    }
+
+    /// The media type of this embedded format in version 2.
+    pub(super) fn media_type(self) -> &'static str {
+        FORMS.into_iter().find(|(form, ..)| *form == self).map_or("", |(.., media_type)| media_type)
     }
 }
 
@@ -142,16 +150,18 @@ impl Encoder {
         }
     }
 
-    /// The bytes for `json`; none for null, in every form.
+    /// Encodes `json` as a record's key or value, and counts its memory in `memory`. A missing or
+    /// null `json` gives `None` in every format.
     pub(super) fn encode(
         &self,
         part: Part,
         json: Option<&RawValue>,
-        effort: &mut Effort,
+        memory: &mut EncodingMemory,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let Some(json) = json.map(RawValue::get) else { return Ok(None) };
         let wrong = |why: &str| Failure::wrong(format!("The {} {why}", part.name()));
         let text = || serde_json::from_str::<String>(json).ok();
+
         let bytes = match self {
             Self::Plain(Embedded::Binary) => text()
                 .and_then(|text| BASE64.decode(text).ok())
@@ -179,7 +189,8 @@ impl Encoder {
                 .encode(json.as_bytes())
                 .map_err(|why| wrong(&format!("does not fit its schema: {why}")))?,
         };
-        effort.count(bytes.len(), json.len())?;
+
+        memory.count(bytes.len(), json.len())?;
         Ok(Some(bytes))
     }
 }
@@ -197,14 +208,14 @@ mod tests {
     use super::*;
     use vltava_network::http::Budget;
 
-    fn effort() -> Effort {
-        Effort::begin(Budget::new(0).share("a").answers())
+    fn memory() -> EncodingMemory {
+        EncodingMemory::begin(Budget::new(0).share("a").answers())
     }
 
     fn encode(form: Embedded, json: &str) -> Result<Option<String>, u32> {
         let json: Option<&RawValue> = serde_json::from_str(json).expect("it is JSON");
         let bytes = Encoder::Plain(form)
-            .encode(Part::Value, json, &mut effort())
+            .encode(Part::Value, json, &mut memory())
             .map_err(|failure| failure.code)?;
         Ok(bytes.map(|bytes| String::from_utf8(bytes).expect("it is text")))
     }
@@ -230,11 +241,11 @@ mod tests {
 
     #[test]
     fn time_and_headers_are_counted() {
-        let mut effort = effort();
+        let mut memory = memory();
         let job = Job::lasting(Duration::from_secs(3_600));
-        assert_eq!(effort.check(&job), Ok(()));
-        assert_eq!(effort.check(&Job::lasting(Duration::ZERO)).map_err(|it| it.code), Err(413));
-        assert_eq!(effort.count_headers(ENCODED_BYTES_MAX / HEADER_BYTES + 1), Ok(()));
-        assert_eq!(effort.check(&job).map_err(|failure| failure.code), Err(413));
+        assert_eq!(memory.check(&job), Ok(()));
+        assert_eq!(memory.check(&Job::lasting(Duration::ZERO)).map_err(|it| it.code), Err(413));
+        assert_eq!(memory.count_headers(ENCODED_BYTES_MAX / HEADER_BYTES + 1), Ok(()));
+        assert_eq!(memory.check(&job).map_err(|failure| failure.code), Err(413));
     }
 }

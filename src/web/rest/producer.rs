@@ -27,8 +27,9 @@ use vltava_runtime::pause::Pause;
 const INIT_VERSION_MAX: i16 = 4;
 /// The size at which a batch takes no more records.
 const BATCH_BYTES: usize = 256 << 10;
-/// How long a leader may wait for its followers, in ms, and how long batches are sent again.
+/// How long a leader may wait for its followers, in ms.
 const REPLICATION_MS: i32 = 10_000;
+/// How long batches are sent again after errors.
 const RETRIES_MAX: Duration = Duration::from_secs(20);
 /// How long a missing topic is waited for: the broker may be creating it.
 const CREATION_MAX: Duration = Duration::from_secs(2);
@@ -45,6 +46,7 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
+    /// Estimates the record's size in a batch, in bytes.
     fn size(&self) -> usize {
         let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
         let headers = self.headers.iter().map(|(name, value)| name.len() + size(value));
@@ -107,11 +109,12 @@ struct Sequence {
 
 /// The unwritten records of one partition, as indexes into the call's records.
 #[derive(Debug, Default)]
-struct Lane {
+struct PartitionQueue {
     batches: VecDeque<Vec<usize>>,
+    /// `None` if the partition needs a new producer id.
     sequence: Option<Sequence>,
     /// The error after which the first batch is retried. The batch may have been written despite it.
-    doubt: Option<Failure>,
+    unresolved_error: Option<Failure>,
 }
 
 /// The outcome of each record; none while it is pending.
@@ -119,8 +122,8 @@ type Outcomes = Vec<Option<Result<Written, Failure>>>;
 /// The answer for one partition.
 type Response = Result<PartitionProduceResponse, ClientError>;
 
-/// An idempotent producer. A dropped call leaves it consistent: the sequences of that call's partitions are dropped
-/// with it.
+/// An idempotent producer. A call takes the sequences of its partitions out of it, and puts them
+/// back at its end. So a call that is dropped halfway leaves no sequence behind that may be stale.
 pub(super) struct Producer {
     /// The latest producer id, with the sequence number 0. Only partitions in `sequences` have used it.
     fresh: Option<Sequence>,
@@ -138,7 +141,7 @@ impl Producer {
         }
     }
 
-    /// Writes the records, and returns the outcome of each.
+    /// Writes the records, and returns the outcome of each, in the same order.
     pub(super) async fn send(
         &mut self,
         cluster: &mut Cluster,
@@ -146,19 +149,22 @@ impl Producer {
         records: &[Outgoing],
     ) -> Vec<Result<Written, Failure>> {
         let mut outcomes: Outcomes = vec![None; records.len()];
-        let mut lanes = self.lanes(cluster, target, records, &mut outcomes);
+        let mut queues = self.queue_records(cluster, target, records, &mut outcomes);
         let mut fresh = self.fresh.take();
-        let stop = write(cluster, target.name, records, (&mut lanes, &mut fresh), &mut outcomes)
+        let stop = write(cluster, target.name, records, &mut queues, &mut fresh, &mut outcomes)
             .await
             .err();
-        for (partition, mut lane) in lanes {
+
+        // Fail what is still unsent, and remember each partition's sequence for the next call.
+        for (partition, mut queue) in queues {
             if let Some(stop) = &stop {
-                lane.give_up(stop, &mut outcomes);
+                queue.give_up(stop, &mut outcomes);
             }
-            match lane.sequence {
-                Some(sequence) => drop(
-                    self.sequences.insert(TopicPartition::new(target.name, partition), sequence),
-                ),
+            match queue.sequence {
+                Some(sequence) => {
+                    self.sequences.insert(TopicPartition::new(target.name, partition), sequence);
+                }
+                // This partition may have used the latest id, and must not start again with it.
                 None => fresh = None,
             }
         }
@@ -166,77 +172,98 @@ impl Producer {
         if self.sequences.len() > SEQUENCES_MAX {
             *self = Self::new();
         }
-        let unanswered = || Err(Failure::passing("The broker has not answered."));
+
+        let unanswered = || Err(Failure::transient("The broker has not answered."));
         outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(unanswered)).collect()
     }
 
-    /// Puts the records into batches. Those without a key go to one partition, and to the next one in the next call.
-    fn lanes(
+    /// Chooses each record's partition, and puts the records into batches. A record for a partition
+    /// that does not exist gets its failure in `outcomes`.
+    ///
+    /// Records without a key all go to one partition that has a leader, and in the next call to the
+    /// next one.
+    fn queue_records(
         &mut self,
         cluster: &Cluster,
         target: &Target<'_>,
         records: &[Outgoing],
         outcomes: &mut Outcomes,
-    ) -> BTreeMap<PartitionId, Lane> {
+    ) -> BTreeMap<PartitionId, PartitionQueue> {
         self.turn = (self.turn + 1) % target.partitions;
-        let turns = (0..target.partitions)
-            .map(|step| ((self.turn + step) % target.partitions).cast_signed());
-        let any =
-            turns.into_iter().find(|one| cluster.leader(target.name, *one).is_some()).unwrap_or(0);
-        let mut lanes = BTreeMap::<PartitionId, (Lane, usize)>::new();
+        let keyless_partition = (0..target.partitions)
+            .map(|step| ((self.turn + step) % target.partitions).cast_signed())
+            .find(|partition| cluster.leader(target.name, *partition).is_some())
+            .unwrap_or(0);
+
+        // Each queue comes with the size of its last batch.
+        let mut queues = BTreeMap::<PartitionId, (PartitionQueue, usize)>::new();
         for (number, record) in records.iter().enumerate() {
-            let by_key = || {
-                record.key.as_ref().map(|key| partition_of(key, target.partitions).cast_signed())
+            let partition = match (record.partition, &record.key) {
+                (Some(partition), _) => partition,
+                (None, Some(key)) => partition_of(key, target.partitions).cast_signed(),
+                (None, None) => keyless_partition,
             };
-            let partition =
-                match target.check_partition(record.partition.or_else(by_key).unwrap_or(any)) {
-                    Ok(partition) => partition,
-                    Err(failure) => {
-                        outcomes[number] = Some(Err(failure));
-                        continue;
-                    }
-                };
-            let (lane, bytes) = lanes.entry(partition).or_insert_with(|| {
+            if let Err(failure) = target.check_partition(partition) {
+                outcomes[number] = Some(Err(failure));
+                continue;
+            }
+
+            let (queue, bytes) = queues.entry(partition).or_insert_with(|| {
                 let sequence = self.sequences.remove(&TopicPartition::new(target.name, partition));
-                (Lane { sequence: sequence.or(self.fresh), ..Lane::default() }, 0)
+                (
+                    PartitionQueue {
+                        sequence: sequence.or(self.fresh),
+                        ..PartitionQueue::default()
+                    },
+                    0,
+                )
             });
             *bytes += record.size();
-            match lane.batches.back_mut().filter(|_| *bytes <= BATCH_BYTES) {
-                Some(batch) => batch.push(number),
-                None => {
-                    lane.batches.push_back(vec![number]);
+            match queue.batches.back_mut() {
+                Some(batch) if *bytes <= BATCH_BYTES => batch.push(number),
+                _ => {
+                    queue.batches.push_back(vec![number]);
                     *bytes = record.size();
                 }
             }
         }
-        lanes.into_iter().map(|(partition, (lane, _))| (partition, lane)).collect_map()
+        queues.into_iter().map(|(partition, (queue, _))| (partition, queue)).collect_map()
     }
 }
 
-/// Sends batches to the leaders until none is left. After an error some may remain unsent.
+/// Sends batches to the leaders until none is left. After an error some may remain unsent. If a
+/// new producer id is needed, it is also stored in `fresh`.
 async fn write(
     cluster: &mut Cluster,
     topic: &str,
     records: &[Outgoing],
-    (lanes, fresh): (&mut BTreeMap<PartitionId, Lane>, &mut Option<Sequence>),
+    queues: &mut BTreeMap<PartitionId, PartitionQueue>,
+    fresh: &mut Option<Sequence>,
     outcomes: &mut Outcomes,
 ) -> Result<(), Failure> {
     let mut pause = Pause::until(RETRIES_MAX);
-    while lanes.values().any(|lane| !lane.batches.is_empty()) {
-        if lanes.values().any(|lane| lane.sequence.is_none()) {
+    while queues.values().any(|queue| !queue.batches.is_empty()) {
+        if queues.values().any(|queue| queue.sequence.is_none()) {
             let new = new_sequence(cluster).await?;
-            lanes.values_mut().for_each(|lane| lane.sequence = lane.sequence.or(Some(new)));
+            for queue in queues.values_mut() {
+                queue.sequence.get_or_insert(new);
+            }
             *fresh = Some(new);
         }
-        let mut setback = None;
-        for (partition, response) in round(cluster, topic, records, lanes).await {
-            let lane = lanes.get_mut(&partition);
-            setback =
-                lane.and_then(|lane| lane.take(partition, response, records, outcomes)).or(setback);
+
+        let mut retriable_error = None;
+        for (partition, response) in send_round(cluster, topic, records, queues).await {
+            if let Some(queue) = queues.get_mut(&partition)
+                && let Some(error) = queue.handle_response(partition, response, records, outcomes)
+            {
+                retriable_error = Some(error);
+            }
         }
-        if let Some(setback) = setback {
+
+        // The leader may have changed, so refresh the metadata before the retry.
+        if let Some(error) = retriable_error {
             if !pause.again().await {
-                return Err(setback);
+                return Err(error);
             }
             cluster.metadata(Some(&[topic.to_owned()]), false).await?;
         }
@@ -244,6 +271,7 @@ async fn write(
     Ok(())
 }
 
+/// Gets a new producer id from any broker.
 async fn new_sequence(cluster: &mut Cluster) -> Result<Sequence, ClientError> {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     let asking = async |cluster: &mut Cluster| {
@@ -262,18 +290,20 @@ async fn new_sequence(cluster: &mut Cluster) -> Result<Sequence, ClientError> {
 }
 
 /// Sends the first pending batch of each partition to its leader, and returns a response for each.
-async fn round(
+async fn send_round(
     cluster: &mut Cluster,
     topic: &str,
     records: &[Outgoing],
-    lanes: &BTreeMap<PartitionId, Lane>,
+    queues: &BTreeMap<PartitionId, PartitionQueue>,
 ) -> Vec<(PartitionId, Response)> {
     let mut leaders = BTreeMap::<Option<NodeId>, Vec<_>>::new();
-    for (&index, lane) in lanes {
-        if let Some(batch) = lane.first_batch(records) {
+    for (&index, queue) in queues {
+        if let Some(batch) = queue.first_batch(records) {
             leaders.entry(cluster.leader(topic, index)).or_default().push((index, batch));
         }
     }
+
+    // Start all requests before waiting for any, so that the leaders work in parallel.
     let mut started = Vec::new();
     for (leader, data) in leaders {
         let partitions: Vec<_> = data.iter().map(|(index, _)| *index).collect();
@@ -286,6 +316,7 @@ async fn round(
         };
         started.push((partitions, starting.await));
     }
+
     let mut responses = Vec::new();
     for (partitions, started) in started {
         let answer = match started {
@@ -299,18 +330,23 @@ async fn round(
         let mut answers: HashMap<_, _> = answer
             .into_iter()
             .flat_map(|topic| topic.partition_responses)
-            .map(|one| (one.index, one))
+            .map(|partition| (partition.index, partition))
             .collect();
         let lost = || ClientError::api(ErrorCode::NetworkException.code(), Some(why.clone()));
-        responses
-            .extend(partitions.into_iter().map(|one| (one, answers.remove(&one).ok_or_else(lost))));
+        responses.extend(
+            partitions
+                .into_iter()
+                .map(|partition| (partition, answers.remove(&partition).ok_or_else(lost))),
+        );
     }
     responses
 }
 
-impl Lane {
+impl PartitionQueue {
+    /// Encodes the first pending batch. Returns `None` without a batch or a producer id.
     fn first_batch(&self, records: &[Outgoing]) -> Option<bytes::Bytes> {
-        let (numbers, Sequence { id, epoch, next }) = (self.batches.front()?, self.sequence?);
+        let numbers = self.batches.front()?;
+        let Sequence { id, epoch, next } = self.sequence?;
         let mut batch = BatchBuilder::new().producer(id, epoch, next);
         for record in numbers.iter().map(|number| &records[*number]) {
             let headers = record.headers.iter().map(|(name, value)| RecordHeader {
@@ -327,8 +363,9 @@ impl Lane {
         Some(batch.build())
     }
 
-    /// Handles the response to a partition's first batch. Returns the error if it needs a retry after a backoff.
-    fn take(
+    /// Handles the response to a partition's first batch: stores the outcomes of its records, or
+    /// puts it back for another attempt. Returns the error if that attempt must wait for a backoff.
+    fn handle_response(
         &mut self,
         partition: PartitionId,
         response: Response,
@@ -338,16 +375,7 @@ impl Lane {
         let mut batch = self.batches.pop_front()?;
         let (error, culprits) = match response {
             Ok(answer) if answer.error_code == 0 => {
-                for (offset, &number) in (answer.base_offset..).zip(&batch) {
-                    let appended = Some(answer.log_append_time_ms).filter(|time| *time >= 0);
-                    let timestamp = appended.unwrap_or(records[number].timestamp);
-                    outcomes[number] = Some(Ok(Written { partition, offset, timestamp }));
-                }
-                let count = i32::try_from(batch.len()).unwrap_or(0);
-                self.sequence = self
-                    .sequence
-                    .map(|one| Sequence { next: one.next.wrapping_add(count) & i32::MAX, ..one });
-                self.doubt = None;
+                self.acknowledge(&batch, partition, &answer, records, outcomes);
                 return None;
             }
             Ok(answer) => {
@@ -355,20 +383,23 @@ impl Lane {
             }
             Err(error) => (error, Vec::new()),
         };
+
         let code = error.code();
-        let may_pass = is_transient(&error);
+        let is_retriable = is_transient(&error);
         let failure = Failure::from(error);
+
         // The batch may have been written, so its sequence number must not be reused: the next batch would be
         // acknowledged as a duplicate, and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
-        if may_pass || is_unclear || self.doubt.is_some() {
+        if is_retriable || is_unclear || self.unresolved_error.is_some() {
             self.batches.push_front(batch);
-            self.doubt = Some(failure.clone());
-            if !may_pass {
+            self.unresolved_error = Some(failure.clone());
+            if !is_retriable {
                 self.give_up(&failure, outcomes);
             }
-            return may_pass.then_some(failure);
+            return is_retriable.then_some(failure);
         }
+
         match code {
             // The leader's state of this producer differs, as in a topic that was recreated.
             Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) => {
@@ -376,6 +407,7 @@ impl Lane {
                 self.sequence = None;
                 return Some(failure);
             }
+            // Try again in halves, until only the records that are too large on their own fail.
             Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if batch.len() > 1 => {
                 self.batches.push_front(batch.split_off(batch.len() / 2));
                 self.batches.push_front(batch);
@@ -385,6 +417,29 @@ impl Lane {
         }
         self.refuse(batch, culprits, &failure, outcomes);
         None
+    }
+
+    /// Stores the offsets of a batch that was written, and advances the sequence number.
+    fn acknowledge(
+        &mut self,
+        batch: &[usize],
+        partition: PartitionId,
+        answer: &PartitionProduceResponse,
+        records: &[Outgoing],
+        outcomes: &mut Outcomes,
+    ) {
+        for (offset, &number) in (answer.base_offset..).zip(batch) {
+            let has_append_time = answer.log_append_time_ms >= 0;
+            let timestamp =
+                if has_append_time { answer.log_append_time_ms } else { records[number].timestamp };
+            outcomes[number] = Some(Ok(Written { partition, offset, timestamp }));
+        }
+
+        if let Some(sequence) = &mut self.sequence {
+            let count = i32::try_from(batch.len()).unwrap_or(0);
+            sequence.next = sequence.next.wrapping_add(count) & i32::MAX;
+        }
+        self.unresolved_error = None;
     }
 
     /// Fails the records that the leader names, and sends the others again. If it names none, all fail.
@@ -398,33 +453,45 @@ impl Lane {
         let count = batch.len();
         for culprit in culprits {
             if let Some(&number) =
-                usize::try_from(culprit.batch_index).ok().and_then(|at| batch.get(at))
+                usize::try_from(culprit.batch_index).ok().and_then(|index| batch.get(index))
             {
-                let own =
+                let specific =
                     culprit.batch_index_error_message.map(|why| Failure::new(failure.code, why));
-                outcomes[number] = Some(Err(own.unwrap_or_else(|| failure.clone())));
+                outcomes[number] = Some(Err(specific.unwrap_or_else(|| failure.clone())));
             }
         }
+
         batch.retain(|number| outcomes[*number].is_none());
         if batch.len() == count {
-            batch.into_iter().for_each(|number| outcomes[number] = Some(Err(failure.clone())));
+            for number in batch {
+                outcomes[number] = Some(Err(failure.clone()));
+            }
         } else if !batch.is_empty() {
             self.batches.push_front(batch);
         }
     }
 
-    /// Fails all unwritten records of this partition.
+    /// Fails all unwritten records of this partition. If the first batch may have been written, its
+    /// records are told so, and the partition gives up its producer id.
     fn give_up(&mut self, failure: &Failure, outcomes: &mut Outcomes) {
-        let mut doubt = self.doubt.take().map(|doubt| {
+        let mut unresolved_error = self.unresolved_error.take().map(|unresolved_error| {
             Failure::new(
-                doubt.code,
-                format!("The record may or may not have been written: {}", doubt.message),
+                unresolved_error.code,
+                format!(
+                    "The record may or may not have been written: {}",
+                    unresolved_error.message
+                ),
             )
         });
-        self.sequence = self.sequence.filter(|_| doubt.is_none());
+        if unresolved_error.is_some() {
+            self.sequence = None;
+        }
+
         for batch in self.batches.drain(..) {
-            let failure = doubt.take().unwrap_or_else(|| failure.clone());
-            batch.into_iter().for_each(|number| outcomes[number] = Some(Err(failure.clone())));
+            let failure = unresolved_error.take().unwrap_or_else(|| failure.clone());
+            for number in batch {
+                outcomes[number] = Some(Err(failure.clone()));
+            }
         }
     }
 }
@@ -434,7 +501,9 @@ mod tests {
     use super::*;
 
     /// Applies these responses to a partition's batch of four records. The outcomes are offsets or error codes.
-    fn after(responses: &[(ErrorCode, Option<i32>)]) -> (Lane, Vec<Option<Result<Offset, u32>>>) {
+    fn after(
+        responses: &[(ErrorCode, Option<i32>)],
+    ) -> (PartitionQueue, Vec<Option<Result<Offset, u32>>>) {
         let record = |_| Outgoing {
             partition: None,
             timestamp: 1,
@@ -445,7 +514,8 @@ mod tests {
         let records: Vec<_> = (0..4).map(record).collect();
         let mut outcomes: Outcomes = vec![None; 4];
         let sequence = Some(Sequence { id: 9, epoch: 0, next: i32::MAX });
-        let mut lane = Lane { batches: [vec![0, 1, 2, 3]].into(), sequence, doubt: None };
+        let mut queue =
+            PartitionQueue { batches: [vec![0, 1, 2, 3]].into(), sequence, unresolved_error: None };
         for (code, culprit) in responses {
             let culprits = culprit
                 .map(|batch_index| BatchIndexAndErrorMessage { batch_index, ..Default::default() });
@@ -457,41 +527,41 @@ mod tests {
                 base_offset: 10,
                 ..Default::default()
             };
-            lane.take(0, Ok(response), &records, &mut outcomes);
+            queue.handle_response(0, Ok(response), &records, &mut outcomes);
         }
         let short =
             |outcome: Result<Written, Failure>| outcome.map(|it| it.offset).map_err(|it| it.code);
-        (lane, outcomes.into_iter().map(|outcome| outcome.map(short)).collect())
+        (queue, outcomes.into_iter().map(|outcome| outcome.map(short)).collect())
     }
 
     #[test]
     fn a_refused_record_fails_alone() {
-        let (lane, outcomes) =
+        let (queue, outcomes) =
             after(&[(ErrorCode::InvalidRecord, Some(1)), (ErrorCode::None, None)]);
         assert_eq!(outcomes, [Ok(10), Err(40002), Ok(11), Ok(12)].map(Some));
-        assert_eq!(lane.sequence.map(|one| one.next), Some(2), "sequence numbers wrap around");
-        let (lane, outcomes) = after(&[(ErrorCode::MessageTooLarge, None); 3]);
+        assert_eq!(queue.sequence.map(|one| one.next), Some(2), "sequence numbers wrap around");
+        let (queue, outcomes) = after(&[(ErrorCode::MessageTooLarge, None); 3]);
         assert_eq!(
-            (lane.batches, &outcomes[..2]),
+            (queue.batches, &outcomes[..2]),
             ([vec![1], vec![2, 3]].into(), &[Some(Err(413)), None][..])
         );
     }
 
     #[test]
     fn a_batch_that_may_have_been_written_never_gets_another_id() {
-        let (lane, outcomes) = after(&[(ErrorCode::RequestTimedOut, None)]);
-        assert_eq!((lane.sequence.map(|one| one.next), outcomes), (Some(i32::MAX), vec![None; 4]));
-        let (lane, outcomes) =
+        let (queue, outcomes) = after(&[(ErrorCode::RequestTimedOut, None)]);
+        assert_eq!((queue.sequence.map(|one| one.next), outcomes), (Some(i32::MAX), vec![None; 4]));
+        let (queue, outcomes) =
             after(&[(ErrorCode::RequestTimedOut, None), (ErrorCode::UnknownProducerId, None)]);
-        assert!(lane.batches.is_empty() && lane.sequence.is_none());
+        assert!(queue.batches.is_empty() && queue.sequence.is_none());
         assert!(outcomes.iter().all(|outcome| matches!(outcome, Some(Err(_)))));
-        let (lane, _) = after(&[(ErrorCode::UnknownProducerId, None)]);
-        assert_eq!((lane.batches.len(), lane.sequence), (1, None));
+        let (queue, _) = after(&[(ErrorCode::UnknownProducerId, None)]);
+        assert_eq!((queue.batches.len(), queue.sequence), (1, None));
     }
 
     #[test]
     fn a_sequence_ends_with_an_error_of_unknown_kind() {
-        let (lane, outcomes) = after(&[(ErrorCode::UnknownServerError, None)]);
-        assert_eq!((lane.sequence, outcomes), (None, vec![Some(Err(50002)); 4]));
+        let (queue, outcomes) = after(&[(ErrorCode::UnknownServerError, None)]);
+        assert_eq!((queue.sequence, outcomes), (None, vec![Some(Err(50002)); 4]));
     }
 }

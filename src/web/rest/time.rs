@@ -32,6 +32,7 @@ fn parse(text: &str) -> Option<Millis> {
     calendar::captured(&PATTERN.captures(text)?)
 }
 
+/// Formats a time in UTC, with milliseconds.
 pub(super) fn text(time: Millis) -> String {
     format!("{}.{:03}Z", calendar::iso(time.div_euclid(1000)), time.rem_euclid(1000))
 }

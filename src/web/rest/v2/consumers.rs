@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::logins::Login;
 use crate::access::{Access, rights_differ_by_host};
-use crate::rest::body_limits::Few;
+use crate::rest::body_limits::BoundedList;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::clients::CLIENT_ID;
 use crate::rest::failure::Failure;
-use crate::rest::instance_actor::{Instance, Order, Reply, no_records};
+use crate::rest::instance_actor::{Command, Instance, Reply, no_records};
 use crate::rest::payload::Embedded;
 use crate::rest::time::Time;
 use vltava_client::cluster::CoordinatorKind;
@@ -35,7 +35,7 @@ use vltava_schemas::catalog::escaped;
 /// A user with this many consumer instances cannot use the last quarter of the broker's instance slots.
 const FEW_INSTANCES: usize = 8;
 /// How many commands may wait for an instance.
-const ORDERS_MAX: usize = 8;
+const COMMANDS_MAX: usize = 8;
 /// The longest body of a call, and the longest name or pattern. An instance keeps them.
 const BODY_BYTES_MAX: usize = 256 << 10;
 const NAME_BYTES_MAX: usize = 1_000;
@@ -57,10 +57,12 @@ const INSTANCE_BYTES: usize = 4 << 20;
 /// The user, the group and the name of an instance.
 type Key = (String, String, String);
 
+/// The means to send commands to an instance's task.
 #[derive(Clone)]
 struct Handle {
-    orders: mpsc::Sender<(Order, Reply)>,
+    commands: mpsc::Sender<(Command, Reply)>,
     form: Embedded,
+    /// How long a read waits for records, unless its call says otherwise.
     wait_ms: u64,
     /// The client address that created the instance. All its requests have the rights of that address.
     address: IpAddr,
@@ -72,39 +74,46 @@ struct Handle {
 pub(in crate::rest) struct Instances {
     open: RefCell<HashMap<Key, Handle>>,
     /// The slots for instances. An instance holds its slot until it has left its group.
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     /// The slots that are reserved for users with few instances.
     reserve: usize,
     lifetime: Duration,
 }
 
 impl Instances {
-    /// Creates the table of instances. `memory` is that of the node.
+    /// Creates the table of instances. `memory` is the node's memory in bytes, which limits the
+    /// slots.
     pub(in crate::rest) fn new(config: &Config, memory: usize) -> Self {
         let allowed = usize::try_from(config.rest_consumer_instances_max()).unwrap_or(0);
-        let places =
+        let slot_count =
             allowed.min(FEW_INSTANCES.max(memory.saturating_sub(OTHER_BYTES) / INSTANCE_BYTES));
-        if places < allowed {
+        if slot_count < allowed {
             tracing::info!(
-                places,
+                places = slot_count,
                 "the memory allows fewer instances than rest.consumer.instances.max"
             );
         }
+
         let lifetime = Duration::from_millis(
             u64::try_from(config.rest_consumer_instance_timeout_ms()).unwrap_or(0),
         );
-        let reserve = places / 4;
-        let places = Arc::new(Semaphore::new(places));
-        Self { open: RefCell::default(), places, reserve, lifetime }
+        let reserve = slot_count / 4;
+        let slots = Arc::new(Semaphore::new(slot_count));
+        Self { open: RefCell::default(), slots, reserve, lifetime }
     }
 
-    /// A slot for a user who has `own` instances. Without logins all clients are one user, who may have all slots.
-    fn place(&self, user: &str, own: usize) -> Result<OwnedSemaphorePermit, Failure> {
-        let has_many = own >= FEW_INSTANCES && user != Principal::anonymous().as_str();
-        let why = if has_many && (1..=self.reserve).contains(&self.places.available_permits()) {
+    /// Takes a slot for a user who has `instance_count` instances already. Without logins all
+    /// clients are one user, who may have all slots.
+    fn take_slot(
+        &self,
+        user: &str,
+        instance_count: usize,
+    ) -> Result<OwnedSemaphorePermit, Failure> {
+        let has_many = instance_count >= FEW_INSTANCES && user != Principal::anonymous().as_str();
+        let why = if has_many && (1..=self.reserve).contains(&self.slots.available_permits()) {
             "The last quarter of rest.consumer.instances.max is kept for users with few instances."
-        } else if let Ok(place) = self.places.clone().try_acquire_owned() {
-            return Ok(place);
+        } else if let Ok(slot) = self.slots.clone().try_acquire_owned() {
+            return Ok(slot);
         } else {
             "This broker has as many consumer instances as rest.consumer.instances.max and its memory allow."
         };
@@ -139,6 +148,7 @@ fn invalid(why: impl AsRef<str>) -> Failure {
     Failure::new(42204, why)
 }
 
+/// Parses the value of the setting `name`, with or without quotes.
 fn setting<T: std::str::FromStr>(
     name: &str,
     json: Option<&RawValue>,
@@ -148,6 +158,7 @@ fn setting<T: std::str::FromStr>(
 }
 
 impl Creation<'_> {
+    /// The consumer's settings, as yet without a subscription.
     fn settings(&self, group: &str) -> Result<Settings, Failure> {
         let reset = match self.reset.as_deref().map(str::to_ascii_lowercase).as_deref() {
             Some("earliest") => Some(Reset::Earliest),
@@ -162,6 +173,7 @@ impl Creation<'_> {
                 return Err(invalid("isolation.level is read_committed or read_uncommitted."));
             }
         };
+
         Ok(Settings {
             group: Some(group.to_owned()),
             reset,
@@ -184,13 +196,15 @@ impl Creation<'_> {
     }
 }
 
+/// Creates a consumer instance in `group`, and starts its task. The instance joins the group only
+/// when it gets a subscription.
 pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failure> {
     let asked: Creation<'_> = call.optional()?.unwrap_or_default();
     let form = asked
         .format
         .as_deref()
-        .map_or(Ok(Embedded::Binary), Embedded::named)
-        .map_err(|it| invalid(it.message))?;
+        .map_or(Ok(Embedded::Binary), Embedded::from_name)
+        .map_err(|failure| invalid(failure.message))?;
     let settings = asked.settings(group)?;
     let wait_ms = setting::<i64>("consumer.request.timeout.ms", asked.wait_ms)?
         .and_then(|ms| u64::try_from(ms).ok())
@@ -202,17 +216,21 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
             "The names of a group and an instance have 1 to {NAME_BYTES_MAX} bytes."
         )));
     }
+
     // Check the rights first, so that a user who may not see the group takes no slot.
     call.client().await?.cluster().coordinator(CoordinatorKind::Group, group).await?;
+
     let instances = &call.shared.instances;
     let mut open = instances.open.borrow_mut();
-    open.retain(|_, handle| !handle.orders.is_closed());
+    open.retain(|_, handle| !handle.commands.is_closed());
     let key = key(call, group, &name);
     if open.contains_key(&key) {
         return Err(Failure::new(40902, "The group has an instance of this name already."));
     }
-    let own = open.keys().filter(|other| other.0 == key.0).count();
-    let place = instances.place(&key.0, own)?;
+    let user = &key.0;
+    let instance_count = open.keys().filter(|(owner, ..)| owner == user).count();
+    let slot = instances.take_slot(user, instance_count)?;
+
     let registry = call.shared.registry.clone();
     let caller = call.caller.clone();
     let connect = Box::new(move || registry.cluster(&caller, CLIENT_ID.to_owned()));
@@ -227,24 +245,28 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
         cluster,
         consumer: None,
     };
-    let (orders, mailbox) = mpsc::channel(ORDERS_MAX);
-    task::spawn(Box::pin(instance.run(mailbox, instances.lifetime, place)));
+
+    let (commands, mailbox) = mpsc::channel(COMMANDS_MAX);
+    task::spawn(Box::pin(instance.run(mailbox, instances.lifetime, slot)));
     let login = Rc::new(watch::Sender::new(call.login.clone()));
-    let handle = Handle { orders, form, wait_ms, address: call.caller.address, login };
+    let handle = Handle { commands, form, wait_ms, address: call.caller.address, login };
     task::spawn(handle.clone().close_with_login(call.shared.access.clone()));
     open.insert(key, handle);
+
     let address =
         format!("{}/consumers/{}/instances/{}", call.base_url, escaped(group), escaped(&name));
     Ok(json!({"instance_id": name, "base_uri": address}).into())
 }
 
-fn unknown() -> Failure {
+fn no_such_instance() -> Failure {
     Failure::new(
         40403,
         "There is no such consumer instance. It may have expired, or be on another broker.",
     )
 }
 
+/// Answers a call to the instance `name` of `group`. `path` has the segments after the instance's
+/// name. Only the user who created an instance can find it.
 pub(super) async fn route(
     call: &Call<'_>,
     group: &str,
@@ -253,7 +275,8 @@ pub(super) async fn route(
 ) -> Result<Answer, Failure> {
     let instances = &call.shared.instances;
     let key = key(call, group, name);
-    let handle = instances.open.borrow().get(&key).cloned().ok_or_else(unknown)?;
+    let handle = instances.open.borrow().get(&key).cloned().ok_or_else(no_such_instance)?;
+
     if handle.address != call.caller.address
         && rights_differ_by_host(&call.shared.registry, call.caller)
     {
@@ -271,42 +294,48 @@ pub(super) async fn route(
         ));
     }
     handle.login.send_replace(call.login.clone());
+
     if call.body.len() > BODY_BYTES_MAX {
         return Err(Failure::new(
             413,
             format!("This call may have at most {} KiB.", BODY_BYTES_MAX >> 10),
         ));
     }
-    let order = match (call.method(), path) {
+
+    let command = match (call.method(), path) {
         ("GET", ["records"]) => return records(call, &handle).await,
-        ("DELETE", []) => Order::Close,
-        ("POST", ["subscription"]) => Order::Choose(subscription(call.read()?)?),
-        ("GET", ["subscription"]) => Order::Subscription,
-        ("DELETE", ["subscription"]) => Order::Choose(None),
-        ("POST", ["assignments"]) => Order::Choose(
-            Some(places(call)?).filter(|all| !all.is_empty()).map(Subject::Partitions),
-        ),
-        ("GET", ["assignments"]) => Order::Assignment,
-        ("POST", ["offsets"]) => Order::Commit(commits(call.optional()?.unwrap_or_default())?),
-        ("GET", ["offsets"]) => Order::Committed(places(call)?),
-        ("POST", ["positions"]) => Order::Seek(positions(call.read()?)?),
+        ("DELETE", []) => Command::Close,
+        ("POST", ["subscription"]) => Command::Choose(subscription(call.read()?)?),
+        ("GET", ["subscription"]) => Command::Subscription,
+        ("DELETE", ["subscription"]) => Command::Choose(None),
+        ("POST", ["assignments"]) => {
+            let partitions = partitions_in_body(call)?;
+            Command::Choose((!partitions.is_empty()).then_some(Subject::Partitions(partitions)))
+        }
+        ("GET", ["assignments"]) => Command::Assignment,
+        ("POST", ["offsets"]) => Command::Commit(commits(call.optional()?.unwrap_or_default())?),
+        ("GET", ["offsets"]) => Command::Committed(partitions_in_body(call)?),
+        ("POST", ["positions"]) => Command::Seek(positions(call.read()?)?),
         ("POST", ["positions", edge @ ("beginning" | "end")]) => {
             let start = Start::Time(if *edge == "end" { LATEST } else { EARLIEST });
-            match places(call)? {
-                all if all.is_empty() => Order::SeekAll(start),
-                some => Order::Seek(some.into_iter().map(|place| (place, start)).collect()),
+            let partitions = partitions_in_body(call)?;
+            if partitions.is_empty() {
+                Command::SeekAll(start)
+            } else {
+                Command::Seek(partitions.into_iter().map(|place| (place, start)).collect())
             }
         }
         _ => return Err(Failure::no_route()),
     };
-    let closes = matches!(order, Order::Close);
-    let cannot_be_late = matches!(order, Order::Close | Order::Choose(_));
-    let answer = handle.send(order)?;
+
+    let closes = matches!(command, Command::Close);
+    let runs_after_timeout = matches!(command, Command::Close | Command::Choose(_));
+    let answer = handle.send(command)?;
     if closes {
         instances.open.borrow_mut().remove(&key);
     }
-    // Commands with `cannot_be_late` run even if the wait times out, so a timeout counts as success.
-    if cannot_be_late {
+    // These commands run even if the wait for them times out, so a timeout counts as success.
+    if runs_after_timeout {
         timeout(BUSY_MAX, answer).await.unwrap_or(Ok(Answer::done()))
     } else {
         answer.await
@@ -320,30 +349,34 @@ impl Handle {
         loop {
             let login = logins.borrow_and_update().clone();
             let ending = async {
-                access.end_of(&login, self.address).await;
+                access.wait_until_invalid(&login, self.address).await;
                 sleep(if login.is_by_token() { TOKEN_GRACE } else { Duration::ZERO }).await;
             };
             tokio::select! {
                 biased;
-                () = self.orders.closed() => return,
+                () = self.commands.closed() => return,
                 _ = logins.changed() => {}
                 () = ending => break,
             }
         }
-        let _ = self.orders.send((Order::Close, oneshot::channel().0)).await;
+        let _ = self.commands.send((Command::Close, oneshot::channel().0)).await;
     }
 
+    /// Queues a command, and returns the future of its answer. Fails if the mailbox is full or
+    /// closed.
     fn send(
         &self,
-        order: Order,
+        command: Command,
     ) -> Result<impl Future<Output = Result<Answer, Failure>> + use<>, Failure> {
         let (reply, answer) = oneshot::channel();
-        let refused = |_| if self.orders.is_closed() { unknown() } else { Failure::busy() };
-        self.orders.try_send((order, reply)).map_err(refused)?;
-        Ok(async { answer.await.map_err(|_| unknown())? })
+        let refused =
+            |_| if self.commands.is_closed() { no_such_instance() } else { Failure::busy() };
+        self.commands.try_send((command, reply)).map_err(refused)?;
+        Ok(async { answer.await.map_err(|_| no_such_instance())? })
     }
 }
 
+/// Waits for the instance's next records. Answers with an empty list if none arrive in time.
 async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
     if call.head.method != "GET" {
         return Err(Failure::no_route());
@@ -352,9 +385,10 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
     if !accepted.is_empty() && !accepted.contains(&handle.form) {
         return Err(Failure::new(
             40601,
-            format!("The records of this instance are {}.", handle.form.names().1),
+            format!("The records of this instance are {}.", handle.form.media_type()),
         ));
     }
+
     let parameter = |name| call.parameter(name).map(|text| number::<i64>(&text)).transpose();
     let wait_ms =
         parameter("timeout")?.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(handle.wait_ms);
@@ -364,17 +398,22 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
         .filter(|bytes| *bytes > 0)
         .unwrap_or(usize::MAX)
         .min(ANSWER_BYTES_MAX);
-    let answer = handle.send(Order::Read { end: Instant::now() + wait, bytes_max })?;
+
+    let answer = handle.send(Command::Read { end: Instant::now() + wait, bytes_max })?;
     // Release the request's concurrency slot: the consumer instance's mailbox already limits waiting reads.
-    call.ticket.leave_place();
+    call.ticket.release_slot();
     let answer = tokio::select! {
         biased;
         () = call.ticket.peer.gone() => None,
         answer = timeout(wait + BUSY_MAX, answer) => answer.ok(),
     };
+
     // The login may have ended during the wait. If the answer is dropped, the instance keeps its records.
-    let holds = call.shared.access.holds(&call.login, call.caller.address).await.is_ok();
-    answer.filter(|_| holds).unwrap_or_else(|| Ok(no_records(handle.form)))
+    let login_check = call.shared.access.check_login(&call.login, call.caller.address).await;
+    match answer {
+        Some(answer) if login_check.is_ok() => answer,
+        _ => Ok(no_records(handle.form)),
+    }
 }
 
 #[derive(Deserialize)]
@@ -383,6 +422,7 @@ struct Subscription {
     topic_pattern: Option<String>,
 }
 
+/// Validates a subscription. An empty list of topics gives `None`, which unsubscribes.
 fn subscription(asked: Subscription) -> Result<Option<Subject>, Failure> {
     match (asked.topics, asked.topic_pattern) {
         (Some(topics), None) => {
@@ -411,27 +451,27 @@ struct Place {
 }
 
 impl Place {
-    fn named(&self) -> TopicPartition {
+    fn topic_partition(&self) -> TopicPartition {
         TopicPartition::new(&self.topic, self.partition)
     }
 
     fn offset(&self, min: Offset) -> Result<Offset, Failure> {
         let offset = self.offset.filter(|offset| (min..Offset::MAX).contains(offset));
         offset.ok_or_else(|| {
-            Failure::wrong(format!("The partition {} needs an offset.", self.named()))
+            Failure::wrong(format!("The partition {} needs an offset.", self.topic_partition()))
         })
     }
 }
 
 #[derive(Deserialize)]
 struct Partitions {
-    partitions: Few<Place>,
+    partitions: BoundedList<Place>,
 }
 
 /// The partitions in the body, in order.
-fn places(call: &Call<'_>) -> Result<Vec<TopicPartition>, Failure> {
+fn partitions_in_body(call: &Call<'_>) -> Result<Vec<TopicPartition>, Failure> {
     let places: BTreeSet<_> =
-        call.read::<Partitions>()?.partitions.0.iter().map(Place::named).collect();
+        call.read::<Partitions>()?.partitions.0.iter().map(Place::topic_partition).collect();
     Ok(places.into_iter().collect())
 }
 
@@ -439,8 +479,8 @@ fn places(call: &Call<'_>) -> Result<Vec<TopicPartition>, Failure> {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Offsets {
-    offsets: Option<Few<Place>>,
-    timestamps: Option<Few<Place>>,
+    offsets: Option<BoundedList<Place>>,
+    timestamps: Option<BoundedList<Place>>,
 }
 
 /// A partition with the offset to keep, and its metadata.
@@ -453,21 +493,23 @@ fn commits(asked: Offsets) -> Result<Option<Vec<Commit>>, Failure> {
         return Err(Failure::wrong("A commit takes offsets, not timestamps."));
     }
     let commit = |place: Place| {
-        Ok((place.named(), place.offset(-1)? + 1, place.metadata.unwrap_or_default()))
+        Ok((place.topic_partition(), place.offset(-1)? + 1, place.metadata.unwrap_or_default()))
     };
-    asked.offsets.map(|Few(places)| places.into_iter().map(commit).collect()).transpose()
+    asked.offsets.map(|BoundedList(places)| places.into_iter().map(commit).collect()).transpose()
 }
 
+/// Converts the body of a seek: new positions by offset, and by timestamp.
 fn positions(asked: Offsets) -> Result<Vec<(TopicPartition, Start)>, Failure> {
     let offsets = asked
         .offsets
         .iter()
-        .flat_map(|all| &all.0)
-        .map(|place| Ok((place.named(), Start::At(place.offset(0)?))));
-    let times = asked.timestamps.iter().flat_map(|all| &all.0).map(|place| {
-        let missing =
-            || Failure::wrong(format!("The partition {} needs a timestamp.", place.named()));
-        Ok((place.named(), Start::Time(place.timestamp.ok_or_else(missing)?.0)))
+        .flat_map(|list| &list.0)
+        .map(|place| Ok((place.topic_partition(), Start::At(place.offset(0)?))));
+    let times = asked.timestamps.iter().flat_map(|list| &list.0).map(|place| {
+        let missing = || {
+            Failure::wrong(format!("The partition {} needs a timestamp.", place.topic_partition()))
+        };
+        Ok((place.topic_partition(), Start::Time(place.timestamp.ok_or_else(missing)?.0)))
     });
     offsets.chain(times).collect()
 }
@@ -478,17 +520,21 @@ mod tests {
 
     #[test]
     fn timestamps_commit_nothing() {
-        let asked = Offsets { offsets: None, timestamps: Some(Few(Vec::new())) };
+        let asked = Offsets { offsets: None, timestamps: Some(BoundedList(Vec::new())) };
         assert_eq!(commits(asked).map_err(|failure| failure.code), Err(400));
     }
 
     #[test]
     fn one_user_leaves_slots_for_others() {
         let places = Arc::new(Semaphore::new(40));
-        let instances =
-            Instances { open: RefCell::default(), places, reserve: 10, lifetime: Duration::ZERO };
+        let instances = Instances {
+            open: RefCell::default(),
+            slots: places,
+            reserve: 10,
+            lifetime: Duration::ZERO,
+        };
         let take_all = |user: &str| -> Vec<OwnedSemaphorePermit> {
-            (0..100).map_while(|own| instances.place(user, own).ok()).collect()
+            (0..100).map_while(|own| instances.take_slot(user, own).ok()).collect()
         };
         assert_eq!(take_all(Principal::anonymous().as_str()).len(), 40);
         let taken = ["User:a", "User:b", "User:c"].map(take_all);

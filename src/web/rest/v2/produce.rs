@@ -8,10 +8,10 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::local_registry::Schemas;
-use crate::rest::body_limits::Few;
+use crate::rest::body_limits::BoundedList;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
-use crate::rest::payload::{Effort, Embedded, Encoder};
+use crate::rest::payload::{Embedded, Encoder, EncodingMemory};
 use crate::rest::producer::{Outgoing, Target, Written};
 use vltava_network::http::Job;
 use vltava_protocol::types::{Millis, PartitionId};
@@ -20,7 +20,7 @@ use vltava_schemas::catalog::{Choice, Naming, Part};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Request {
-    records: Few<Record>,
+    records: BoundedList<Record>,
     key_schema: Option<String>,
     key_schema_id: Option<i32>,
     value_schema: Option<String>,
@@ -36,39 +36,50 @@ struct Record {
     partition: Option<PartitionId>,
 }
 
+/// Encodes and writes the records of a call, and answers with the offset or the error of each.
+/// `partition` is the one in the path, for records that name none.
 pub(super) async fn produce(
     call: &Call<'_>,
     topic: &str,
     partition: Option<PartitionId>,
 ) -> Result<Answer, Failure> {
     let form = form(call)?;
-    let Request { records: Few(records), key_schema, key_schema_id, value_schema, value_schema_id } =
-        call.read()?;
+    let Request {
+        records: BoundedList(records),
+        key_schema,
+        key_schema_id,
+        value_schema,
+        value_schema_id,
+    } = call.read()?;
     if records.is_empty() {
         return Err(Failure::new(422, "The list of records is empty."));
     }
+
     let mut client = call.client().await?;
     let (cluster, producer) = client.parts();
     let target = Target::find(cluster, topic).await?;
     for partition in records.iter().filter_map(|record| record.partition.or(partition)) {
         target.check_partition(partition)?;
     }
+
     let schemas = call.shared.schemas(call.caller);
-    let keys = encoder(&schemas, (topic, Part::Key), form, key_schema, key_schema_id).await?;
-    let values =
-        encoder(&schemas, (topic, Part::Value), form, value_schema, value_schema_id).await?;
+    let keys = encoder(&schemas, topic, Part::Key, form, key_schema, key_schema_id).await?;
+    let values = encoder(&schemas, topic, Part::Value, form, value_schema, value_schema_id).await?;
     let [key_id, value_id] =
         [&keys, &values].map(|encoder| encoder.writer().map(|writer| writer.id));
     let now = call.shared.timestamp();
-    let mut effort = Effort::begin(call.ticket.share.answers());
+    let mut memory = EncodingMemory::begin(call.ticket.share.answers());
     let encoding = move |job: &Job| {
-        (encode(&records, [keys, values], (partition, now), &mut effort, job), effort)
+        (encode(&records, &keys, &values, partition, now, &mut memory, job), memory)
     };
-    let (records, _effort) = schemas.source.work(encoding).await?;
+    // `_memory` keeps the memory of the encoded records reserved until they are written.
+    let (records, _memory) = schemas.source.work(encoding).await?;
     let records = records?;
+
     let outcomes = producer.send(cluster, &target, &records).await;
-    let is_denied =
-        outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|it| it.code == Failure::DENIED));
+    let is_denied = outcomes
+        .iter()
+        .any(|outcome| outcome.as_ref().is_err_and(|failure| failure.code == Failure::DENIED));
     let offsets = outcomes.into_iter().map(|outcome| match outcome {
         Ok(Written { partition, offset, .. }) => {
             json!({"partition": partition, "offset": offset, "error_code": null, "error": null})
@@ -82,6 +93,7 @@ pub(super) async fn produce(
     Ok(Answer::json(if is_denied { 403 } else { 200 }, &answer))
 }
 
+/// The embedded format that the call's `Content-Type` names.
 fn form(call: &Call<'_>) -> Result<Embedded, Failure> {
     let media_type = call.content_type().unwrap_or_default();
     let plain = (media_type == "application/vnd.kafka.v2+json").then_some(Embedded::Binary);
@@ -94,9 +106,12 @@ fn form(call: &Call<'_>) -> Result<Embedded, Failure> {
     })
 }
 
+/// Returns the encoder for the keys or the values of a call. A schema given as `text` is registered
+/// under the topic's subject. An `id` takes precedence over it.
 async fn encoder(
     schemas: &Schemas,
-    of: (&str, Part),
+    topic: &str,
+    part: Part,
     form: Embedded,
     text: Option<String>,
     id: Option<i32>,
@@ -115,24 +130,33 @@ async fn encoder(
             ));
         }
     };
-    Ok(Encoder::Schema(Arc::new(schemas.writer(of, &Naming::Topic, &choice, None).await?)))
+    Ok(Encoder::Schema(Arc::new(
+        schemas.writer((topic, part), &Naming::Topic, &choice, None).await?,
+    )))
 }
 
+/// Encodes all records, or fails with the number of the first that cannot be encoded.
 fn encode(
     records: &[Record],
-    [keys, values]: [Encoder; 2],
-    (partition, timestamp): (Option<PartitionId>, Millis),
-    effort: &mut Effort,
+    keys: &Encoder,
+    values: &Encoder,
+    partition: Option<PartitionId>,
+    timestamp: Millis,
+    memory: &mut EncodingMemory,
     job: &Job,
 ) -> Result<Vec<Outgoing>, Failure> {
     let encoded = (1..).zip(records).map(|(number, record): (usize, _)| {
-        let named = |it: Failure| Failure::new(it.code, format!("Record {number}: {}", it.message));
-        effort.check(job).map_err(named)?;
+        let with_number = |failure: Failure| {
+            Failure::new(failure.code, format!("Record {number}: {}", failure.message))
+        };
+        memory.check(job).map_err(with_number)?;
         Ok(Outgoing {
             partition: record.partition.or(partition),
             timestamp,
-            key: keys.encode(Part::Key, record.key.as_deref(), effort).map_err(named)?,
-            value: values.encode(Part::Value, record.value.as_deref(), effort).map_err(named)?,
+            key: keys.encode(Part::Key, record.key.as_deref(), memory).map_err(with_number)?,
+            value: values
+                .encode(Part::Value, record.value.as_deref(), memory)
+                .map_err(with_number)?,
             headers: Vec::new(),
         })
     });

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::links::Links;
-use crate::rest::body_limits::Few;
+use crate::rest::body_limits::BoundedList;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
 use vltava_client::admin::acls::{self, Filter};
@@ -36,7 +36,7 @@ struct NewAcl {
 
 #[derive(Deserialize)]
 struct Batch {
-    data: Few<NewAcl>,
+    data: BoundedList<NewAcl>,
 }
 
 pub(super) async fn route(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
@@ -55,6 +55,7 @@ fn codes(words: [&str; 4]) -> Result<[i8; 4], Failure> {
     vocabulary::codes(words).map_err(unknown)
 }
 
+/// Builds an ACL filter from the query. A missing parameter matches anything.
 fn filter(call: &Call<'_>) -> Result<Filter, Failure> {
     let [resource, name, pattern, principal, host, operation, permission] =
         FIELDS.map(|name| call.parameter(name));
@@ -63,7 +64,7 @@ fn filter(call: &Call<'_>) -> Result<Filter, Failure> {
     Ok(acls::filter(codes(words)?, [name, principal, host]))
 }
 
-fn shown(links: &Links, acl: &Acl) -> Value {
+fn acl_to_json(links: &Links, acl: &Acl) -> Value {
     let [resource, pattern, operation, permission] = acl.codes();
     let values = [
         ResourceType::from_code(resource).map_or("UNKNOWN", ResourceType::name),
@@ -89,9 +90,11 @@ fn shown(links: &Links, acl: &Acl) -> Value {
 async fn search(call: &Call<'_>) -> Result<Answer, Failure> {
     let filter = filter(call)?;
     let links = Links::new(call);
-    let found = acls::describe(call.client().await?.cluster(), filter).await?;
-    let acls = found.iter().map(|acl| shown(&links, acl));
-    links.list("KafkaAcl", format!("/acls?{}", call.query()).trim_end_matches('?')).with(acls)
+    let matching = acls::describe(call.client().await?.cluster(), filter).await?;
+    let acls = matching.iter().map(|acl| acl_to_json(&links, acl));
+    links
+        .list("KafkaAcl", format!("/acls?{}", call.query()).trim_end_matches('?'))
+        .finish_with(acls)
 }
 
 async fn create(call: &Call<'_>, acls: Vec<NewAcl>) -> Result<Answer, Failure> {
@@ -105,15 +108,16 @@ async fn create(call: &Call<'_>, acls: Vec<NewAcl>) -> Result<Answer, Failure> {
     Ok(Answer::new(201, Vec::new()))
 }
 
+/// Deletes the ACLs that the query's filter matches, and answers with them.
 async fn delete(call: &Call<'_>) -> Result<Answer, Failure> {
     // Refuse unknown or empty query parameters: ignoring them would widen the filter of the deletion.
     let query = call.query();
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    let is_known = |pair: &&str| {
-        pair.split_once('=')
+    let invalid_pair = query.split('&').filter(|pair| !pair.is_empty()).find(|pair| {
+        !pair
+            .split_once('=')
             .is_some_and(|(name, value)| FIELDS.contains(&name) && !value.is_empty())
-    };
-    if let Some(pair) = pairs.into_iter().find(|pair| !is_known(pair)) {
+    });
+    if let Some(pair) = invalid_pair {
         return Err(Failure::wrong(format!("{pair} is not a valid parameter of an ACL filter.")));
     }
     if ["resource_type", "pattern_type", "operation", "permission"]
@@ -124,11 +128,12 @@ async fn delete(call: &Call<'_>) -> Result<Answer, Failure> {
             "A deletion needs resource_type, pattern_type, operation and permission. Each may be ANY.",
         ));
     }
+
     let filters = vec![filter(call)?];
     let links = Links::new(call);
     let mut deleted = Vec::new();
     for acl in acls::delete(call.client().await?.cluster(), filters).await? {
-        deleted.push(shown(&links, &acl?));
+        deleted.push(acl_to_json(&links, &acl?));
     }
     Ok(json!({"data": deleted}).into())
 }

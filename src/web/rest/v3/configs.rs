@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::links::{Links, Place};
 use super::topics;
-use crate::rest::body_limits::Few;
+use crate::rest::body_limits::BoundedList;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
 use vltava_client::Cluster;
@@ -45,7 +45,7 @@ impl Owner<'_> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Changes {
-    data: Few<Change>,
+    data: BoundedList<Change>,
     validate_only: Option<bool>,
 }
 
@@ -63,33 +63,37 @@ struct NewValue {
     value: String,
 }
 
+/// Answers a call for the settings of `owner`. `path` begins with `configs` or `configs:alter`, or
+/// for the whole cluster with `broker-configs` or `broker-configs:alter`.
 pub(super) async fn route(
     call: &Call<'_>,
     owner: Owner<'_>,
     path: &[&str],
 ) -> Result<Answer, Failure> {
     let links = Links::new(call);
-    let (kind, place, word) = owner.names();
+    let (kind, place, segment) = owner.names();
     let mut client = call.client().await?;
     let cluster = client.cluster();
     let single = |name: &str, value, operation: &str| {
         let change = Change { name: name.to_owned(), value, operation: Some(operation.to_owned()) };
-        Changes { data: Few(vec![change]), validate_only: None }
+        Changes { data: BoundedList(vec![change]), validate_only: None }
     };
-    let suffix = path.first().and_then(|first| first.strip_prefix(word));
+
+    let suffix = path.first().and_then(|first| first.strip_prefix(segment));
     let changes = match (call.method(), suffix, path.get(1..).unwrap_or_default()) {
         ("GET", Some("s"), []) => {
-            let list = links.list(kind, &format!("{}/{word}s", place.path));
-            let all = describe(cluster, owner).await?;
-            return list.with(all.iter().map(|config| shown(&links, owner, config)));
+            let list = links.list(kind, &format!("{}/{segment}s", place.path));
+            let configs = describe(cluster, owner).await?;
+            return list
+                .finish_with(configs.iter().map(|config| config_to_json(&links, owner, config)));
         }
         ("GET", Some("s"), [name]) => {
-            let found = describe(cluster, owner)
+            let setting = describe(cluster, owner)
                 .await?
                 .into_iter()
                 .find(|config| config.name == *name)
                 .ok_or_else(|| Failure::missing(format!("The setting {name}")))?;
-            return Ok(shown(&links, owner, &found).into());
+            return Ok(config_to_json(&links, owner, &setting).into());
         }
         ("PUT", Some("s"), [name]) => single(name, Some(call.read::<NewValue>()?.value), "SET"),
         ("DELETE", Some("s"), [name]) => single(name, None, "DELETE"),
@@ -105,10 +109,11 @@ pub(in crate::rest) async fn describe(
 ) -> Result<Vec<Setting>, Failure> {
     let (kind, name) = owner.resource();
     let mut configs = settings::describe(cluster, kind, &name, Scope::Synonyms).await?;
-    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    configs.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(configs)
 }
 
+/// Sets or deletes settings with IncrementalAlterConfigs.
 async fn alter(
     cluster: &mut Cluster,
     owner: Owner<'_>,
@@ -123,6 +128,7 @@ async fn alter(
         Ok(settings::operation(name, value, deletes))
     };
     let configs: Vec<_> = changes.data.0.into_iter().map(config).collect::<Result<_, _>>()?;
+
     let (kind, name) = owner.resource();
     let mut request = settings::alter_request(vec![settings::change_by(kind, &name, configs)]);
     request.validate_only = changes.validate_only.unwrap_or(false);
@@ -130,7 +136,7 @@ async fn alter(
     Ok(Answer::done())
 }
 
-pub(super) async fn of_all_brokers(call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn list_for_all_brokers(call: &Call<'_>) -> Result<Answer, Failure> {
     let links = Links::new(call);
     let mut client = call.client().await?;
     let mut list = links.list("KafkaBrokerConfig", "/brokers/-/configs");
@@ -139,32 +145,35 @@ pub(super) async fn of_all_brokers(call: &Call<'_>) -> Result<Answer, Failure> {
             describe(client.cluster(), owner)
                 .await?
                 .iter()
-                .map(|config| shown(&links, owner, config)),
+                .map(|config| config_to_json(&links, owner, config)),
         )?;
     }
-    list.with([])
+    list.finish_with([])
 }
 
-pub(super) async fn of_all_topics(call: &Call<'_>) -> Result<Answer, Failure> {
+/// Lists the settings of all topics, except those that the user may not read or that are gone.
+pub(super) async fn list_for_all_topics(call: &Call<'_>) -> Result<Answer, Failure> {
     let links = Links::new(call);
     let mut client = call.client().await?;
     let mut list = links.list("KafkaTopicConfig", "/topics/-/configs");
-    for topic in topics::all(client.cluster()).await? {
+    for topic in topics::list_topics(client.cluster()).await? {
         let owner = Owner::Topic(topic.name.as_deref().unwrap_or_default());
         match describe(client.cluster(), owner).await {
             Err(Failure { code: Failure::DENIED | Failure::NO_TOPIC, .. }) => {}
-            configs => list.extend(configs?.iter().map(|config| shown(&links, owner, config)))?,
+            configs => {
+                list.extend(configs?.iter().map(|config| config_to_json(&links, owner, config)))?
+            }
         }
     }
-    list.with([])
+    list.finish_with([])
 }
 
-fn shown(links: &Links, owner: Owner<'_>, config: &Setting) -> Value {
+fn config_to_json(links: &Links, owner: Owner<'_>, config: &Setting) -> Value {
     let source = ConfigSource::name_of;
     let synonyms = config
         .synonyms
         .iter()
-        .map(|it| json!({"name": it.name, "value": it.value, "source": source(it.source)}));
+        .map(|synonym| json!({"name": synonym.name, "value": synonym.value, "source": source(synonym.source)}));
     let (field, value) = match owner {
         Owner::Topic(name) => ("topic_name", json!(name)),
         Owner::Broker(id) => ("broker_id", json!(id)),
@@ -180,6 +189,6 @@ fn shown(links: &Links, owner: Owner<'_>, config: &Setting) -> Value {
         "source": source(config.config_source),
         "synonyms": synonyms.collect::<Value>(),
     });
-    let (kind, place, word) = owner.names();
-    links.resource(kind, &place.child(word, &config.name), fields)
+    let (kind, place, segment) = owner.names();
+    links.resource(kind, &place.child(segment, &config.name), fields)
 }

@@ -29,43 +29,40 @@ struct Group {
 type Lags = BTreeMap<TopicPartition, (Offset, Offset)>;
 
 /// Share groups, streams groups and the groups of Connect are not among the consumer groups.
-fn is_of_consumers(group: &ListedGroup) -> bool {
+fn is_consumer_group(group: &ListedGroup) -> bool {
     matches!(&*group.protocol_type, "consumer" | "")
 }
 
+/// Answers a call below `/consumer-groups`. `path` has the segments after that.
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
     let links = &Links::new(call);
     let mut client = call.client().await?;
     let cluster = client.cluster();
     let [id, path @ ..] = path else { return list(links, cluster).await };
     let group = match members::find(cluster, id).await? {
-        (coordinator, listed) if is_of_consumers(&listed) => {
+        (coordinator, listed) if is_consumer_group(&listed) => {
             Group::describe(cluster, coordinator, listed, true).await?
         }
         _ => return Err(Failure::missing("The consumer group")),
     };
+
     let list = |kind, name| links.list(kind, &group.place.only(name).path);
     match path {
-        [] => Ok(group.shown(links).into()),
+        [] => Ok(group.to_json(links).into()),
         ["consumers"] => list("KafkaConsumer", "consumers")
-            .with(group.members.iter().map(|one| group.member(links, one))),
-        ["consumers", id, path @ ..] => group.of_member(links, id, path),
+            .finish_with(group.members.iter().map(|member| group.member(links, member))),
+        ["consumers", id, path @ ..] => group.route_member(links, id, path),
         ["lag-summary"] => Ok(group.summary(links, &group.lags(cluster).await?)?.into()),
         ["lags"] => {
             let lags = group.lags(cluster).await?;
             list("KafkaConsumerLag", "lags")
-                .with(lags.iter().map(|(place, lag)| group.lag(links, place, *lag)))
+                .finish_with(lags.iter().map(|(place, lag)| group.lag(links, place, *lag)))
         }
         ["lags", topic, "partitions", partition] => {
             let place = TopicPartition::new(*topic, number(partition)?);
             let lag = group.lags(cluster).await?.remove(&place);
-            Ok(group
-                .lag(
-                    links,
-                    &place,
-                    lag.ok_or_else(|| Failure::missing(format!("An offset in {place}")))?,
-                )
-                .into())
+            let lag = lag.ok_or_else(|| Failure::missing(format!("An offset in {place}")))?;
+            Ok(group.lag(links, &place, lag).into())
         }
         _ => Err(Failure::no_route()),
     }
@@ -74,26 +71,27 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
 async fn list(links: &Links, cluster: &mut Cluster) -> Result<Answer, Failure> {
     let mut list = links.list("KafkaConsumerGroup", "/consumer-groups");
     for (coordinator, groups) in groups::listed(cluster).await? {
-        for listed in groups.into_iter().filter(is_of_consumers) {
+        for listed in groups.into_iter().filter(is_consumer_group) {
             match Group::describe(cluster, coordinator, listed, false).await {
                 // Skip groups that are gone or denied: a user who may describe the cluster gets all groups listed.
                 Err(Failure { code: Failure::DENIED | 404, .. }) => {}
-                group => list.extend([group?.shown(links)])?,
+                group => list.extend([group?.to_json(links)])?,
             }
         }
     }
-    list.with([])
+    list.finish_with([])
 }
 
 /// Converts `PreparingRebalance` to `PREPARING_REBALANCE`.
-fn constant(word: &str) -> String {
-    let letters = word.char_indices().flat_map(|(at, letter)| {
-        (at > 0 && letter.is_ascii_uppercase())
-            .then_some('_')
-            .into_iter()
-            .chain([letter.to_ascii_uppercase()])
-    });
-    letters.collect()
+fn to_upper_snake_case(word: &str) -> String {
+    let mut converted = String::new();
+    for (index, letter) in word.char_indices() {
+        if index > 0 && letter.is_ascii_uppercase() {
+            converted.push('_');
+        }
+        converted.push(letter.to_ascii_uppercase());
+    }
+    converted
 }
 
 impl Group {
@@ -109,14 +107,14 @@ impl Group {
         Ok(Self { listed, coordinator, place, state, assignor, members })
     }
 
-    fn shown(&self, links: &Links) -> Value {
+    fn to_json(&self, links: &Links) -> Value {
         let classic = self.members.iter().filter(|member| member.is_classic).count();
         let fields = json!({
             "consumer_group_id": self.listed.group_id,
             "is_simple": self.listed.protocol_type.is_empty(),
             "partition_assignor": self.assignor,
-            "state": constant(&self.state),
-            "type": constant(&self.listed.group_type),
+            "state": to_upper_snake_case(&self.state),
+            "type": to_upper_snake_case(&self.listed.group_type),
             "is_mixed_consumer_group": (1..self.members.len()).contains(&classic),
             "coordinator": links.related(&Place::broker(self.coordinator).path),
             "consumers": links.below(&self.place, "consumers"),
@@ -137,13 +135,15 @@ impl Group {
         links.resource("KafkaConsumer", &place, fields)
     }
 
-    fn of_member(&self, links: &Links, id: &str, path: &[&str]) -> Result<Answer, Failure> {
+    /// Answers a call for the member `id`, or for its assignments. `path` has the segments after
+    /// the id.
+    fn route_member(&self, links: &Links, id: &str, path: &[&str]) -> Result<Answer, Failure> {
         let member = self
             .members
             .iter()
             .find(|member| member.id == id)
             .ok_or_else(|| Failure::missing("The consumer"))?;
-        let own = self.place.child("consumer", id);
+        let member_place = self.place.child("consumer", id);
         let assignment = |place: &TopicPartition| {
             let fields = json!({
                 "consumer_group_id": self.listed.group_id,
@@ -153,25 +153,29 @@ impl Group {
                 "partition": links.related(&Place::partition(&place.topic, place.partition).path),
                 "lag": links.related(&self.lag_place(place).path),
             });
-            let place = own.child("assignment", &place.topic).child("partition", place.partition);
+            let place =
+                member_place.child("assignment", &place.topic).child("partition", place.partition);
             links.resource("KafkaConsumerAssignment", &place, fields)
         };
+
         match path {
             [] => Ok(self.member(links, member).into()),
             ["assignments"] => links
-                .list("KafkaConsumerAssignment", &own.only("assignments").path)
-                .with(member.partitions().map(|place| assignment(&place))),
+                .list("KafkaConsumerAssignment", &member_place.only("assignments").path)
+                .finish_with(member.partitions().map(|place| assignment(&place))),
             ["assignments", topic, "partitions", partition] => {
-                let found = Some(TopicPartition::new(*topic, number(partition)?));
-                let found = found.as_ref().filter(|place| member.owns(place));
-                Ok(assignment(found.ok_or_else(|| Failure::missing("The assignment"))?).into())
+                let place = TopicPartition::new(*topic, number(partition)?);
+                if !member.owns(&place) {
+                    return Err(Failure::missing("The assignment"));
+                }
+                Ok(assignment(&place).into())
             }
             _ => Err(Failure::no_route()),
         }
     }
 
-    /// The lags in the partitions in which the group has an offset. One whose end is unknown is an error: without it
-    /// the sum would look better than it is.
+    /// Returns the lags in the partitions in which the group has an offset. A partition whose end
+    /// is unknown is an error: without it the sum would look better than it is.
     async fn lags(&self, cluster: &mut Cluster) -> Result<Lags, Failure> {
         let committed = committed(cluster, &self.listed.group_id, None).await?;
         topics::refresh(cluster, committed.keys()).await?;
@@ -180,6 +184,7 @@ impl Group {
             .filter(|place| cluster.has(place))
             .map(|place| (place.clone(), LATEST))
             .collect_map();
+
         let mut lags = Lags::new();
         for (place, end) in list_offsets(cluster, &times, 0).await? {
             let end = end?;
@@ -212,6 +217,7 @@ impl Group {
         links.resource("KafkaConsumerLag", &self.lag_place(place), fields)
     }
 
+    /// The group's total lag, and the partition and the member with the largest lag.
     fn summary(&self, links: &Links, lags: &Lags) -> Result<Value, Failure> {
         let lags = || lags.iter().map(|(place, (offset, end))| (place, (end - offset).max(0)));
         let (place, max) = lags()

@@ -79,18 +79,18 @@ impl Links {
 
     pub(super) fn resource(&self, kind: &str, place: &Place, fields: Value) -> Value {
         let name = format!("crn:///kafka={}{}", self.id, place.name);
-        self.framed(kind, json!({"self": self.url(&place.path), "resource_name": name}), fields)
+        self.envelope(kind, json!({"self": self.url(&place.path), "resource_name": name}), fields)
     }
 
     /// A resource that is found by a query, and has no name.
     pub(super) fn unnamed(&self, kind: &str, path: &str, fields: Value) -> Value {
-        self.framed(kind, json!({"self": self.url(path)}), fields)
+        self.envelope(kind, json!({"self": self.url(path)}), fields)
     }
 
-    fn framed(&self, kind: &str, metadata: Value, fields: Value) -> Value {
+    fn envelope(&self, kind: &str, metadata: Value, fields: Value) -> Value {
         let mut resource = json!({"kind": kind, "metadata": metadata, "cluster_id": self.id});
-        if let (Some(all), Value::Object(fields)) = (resource.as_object_mut(), fields) {
-            all.extend(fields);
+        if let (Some(object), Value::Object(fields)) = (resource.as_object_mut(), fields) {
+            object.extend(fields);
         }
         resource
     }
@@ -100,54 +100,55 @@ impl Links {
         List::new(kind, &self.url(path), self.share.answers())
     }
 
-    pub(super) fn of_clusters(&self) -> List {
+    pub(super) fn cluster_list(&self) -> List {
         List::new("KafkaCluster", &self.clusters, self.share.answers())
     }
 }
 
 /// A list that is written as it grows: as a tree of values it would take ten times the memory.
-pub(super) struct List(Vec<u8>, Held);
+pub(super) struct List {
+    /// The response so far, without its closing brackets.
+    json: Vec<u8>,
+    /// The memory reserved for `json`.
+    room: Held,
+}
 
 impl List {
     fn new(kind: &str, url: &str, room: Held) -> Self {
-        Self(
-            format!(
-                r#"{{"kind":"{kind}List","metadata":{},"data":["#,
-                json!({"self": url, "next": null})
-            )
-            .into_bytes(),
-            room,
-        )
+        let metadata = json!({"self": url, "next": null});
+        let json = format!(r#"{{"kind":"{kind}List","metadata":{metadata},"data":["#).into_bytes();
+        Self { json, room }
     }
 
+    /// Appends resources. Fails if the list gets too long, or the user's memory runs out.
     pub(super) fn extend(
         &mut self,
         resources: impl IntoIterator<Item = Value>,
     ) -> Result<(), Failure> {
         for resource in resources {
-            let comma = if self.0.ends_with(b"[") { "" } else { "," };
+            let comma = if self.json.ends_with(b"[") { "" } else { "," };
             let text = format!("{comma}{resource}");
-            let bytes = self.0.len() + text.len() + "]}".len();
-            if bytes > LIST_BYTES_MAX.min(self.1.amount_max()) {
+            let bytes = self.json.len() + text.len() + "]}".len();
+            if bytes > LIST_BYTES_MAX.min(self.room.amount_max()) {
                 return Err(Failure::wrong(
                     "The list is too long for one answer. Ask for its parts.",
                 ));
             }
-            if !self.1.try_grow_to(bytes) {
+            if !self.room.try_grow_to(bytes) {
                 return Err(Failure::busy());
             }
-            self.0.extend(text.bytes());
+            self.json.extend(text.bytes());
         }
         Ok(())
     }
 
     /// Appends these last resources, and finishes the list as a response.
-    pub(super) fn with(
+    pub(super) fn finish_with(
         mut self,
         resources: impl IntoIterator<Item = Value>,
     ) -> Result<Answer, Failure> {
         self.extend(resources)?;
-        self.0.extend(b"]}");
-        Ok(Answer::new(200, self.0))
+        self.json.extend(b"]}");
+        Ok(Answer::new(200, self.json))
     }
 }

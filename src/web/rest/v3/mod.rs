@@ -25,28 +25,33 @@ pub(super) fn check_cluster(call: &Call<'_>, id: &str) -> Result<(), Failure> {
     }
 }
 
+/// Answers a call of version 3. `path` has the segments after `/v3`.
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
     let links = Links::new(call);
     let path = match (call.method(), path) {
-        ("GET", ["clusters"]) => return links.of_clusters().with([cluster(call).await?]),
-        (_, ["clusters", id, rest @ ..]) => check_cluster(call, id).map(|()| rest)?,
+        ("GET", ["clusters"]) => return links.cluster_list().finish_with([cluster(call).await?]),
+        (_, ["clusters", id, rest @ ..]) => {
+            check_cluster(call, id)?;
+            rest
+        }
         _ => return Err(Failure::no_route()),
     };
+
     match (call.method(), path) {
         ("GET", []) => Ok(cluster(call).await?.into()),
         ("GET", ["brokers"]) => links
             .list("KafkaBroker", "/brokers")
-            .with(brokers(call).await?.iter().map(|one| broker(&links, one))),
-        ("GET", ["brokers", "-", "configs"]) => configs::of_all_brokers(call).await,
+            .finish_with(brokers(call).await?.iter().map(|broker| broker_to_json(&links, broker))),
+        ("GET", ["brokers", "-", "configs"]) => configs::list_for_all_brokers(call).await,
         (method, ["brokers", id, rest @ ..]) => {
             let id: NodeId = number(id)?;
-            let found = brokers(call)
+            let described = brokers(call)
                 .await?
                 .into_iter()
-                .find(|one| one.broker_id == id)
+                .find(|described| described.broker_id == id)
                 .ok_or_else(|| Failure::missing(format!("The broker {id}")))?;
             match (method, rest) {
-                ("GET", []) => Ok(broker(&links, &found).into()),
+                ("GET", []) => Ok(broker_to_json(&links, &described).into()),
                 ("GET", ["partition-replicas"]) => topics::replicas_on(call, id).await,
                 _ => configs::route(call, Owner::Broker(id), rest).await,
             }
@@ -54,7 +59,7 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
         (_, ["broker-configs" | "broker-configs:alter", ..]) => {
             configs::route(call, Owner::Cluster, path).await
         }
-        ("GET", ["topics", "-", "configs"]) => configs::of_all_topics(call).await,
+        ("GET", ["topics", "-", "configs"]) => configs::list_for_all_topics(call).await,
         (_, ["topics", topic, "configs" | "configs:alter", ..]) => {
             configs::route(call, Owner::Topic(topic), &path[2..]).await
         }
@@ -83,11 +88,11 @@ async fn cluster(call: &Call<'_>) -> Result<Value, Failure> {
 
 async fn brokers(call: &Call<'_>) -> Result<Vec<DescribeClusterBroker>, Failure> {
     let mut brokers = call.client().await?.cluster().describe(false, false).await?.brokers;
-    brokers.sort_by_key(|one| one.broker_id);
+    brokers.sort_by_key(|broker| broker.broker_id);
     Ok(brokers)
 }
 
-fn broker(links: &Links, broker: &DescribeClusterBroker) -> Value {
+fn broker_to_json(links: &Links, broker: &DescribeClusterBroker) -> Value {
     let place = Place::broker(broker.broker_id);
     let fields = json!({
         "broker_id": broker.broker_id,

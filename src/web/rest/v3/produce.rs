@@ -21,10 +21,10 @@ use super::splitter::Splitter;
 use crate::access::logins::Login;
 use crate::access::ticket::{cost, wait_for};
 use crate::local_registry::Schemas;
-use crate::rest::body_limits::{self, BODY_MAX, Few};
+use crate::rest::body_limits::{self, BODY_MAX, BoundedList};
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
 use crate::rest::failure::Failure;
-use crate::rest::payload::{BASE64, Effort, Embedded, Encoder};
+use crate::rest::payload::{BASE64, Embedded, Encoder, EncodingMemory};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
@@ -82,9 +82,11 @@ struct Data {
 
 #[derive(Deserialize)]
 struct Batch {
-    entries: Few<Record>,
+    entries: BoundedList<Record>,
 }
 
+/// Writes a batch of records, and answers with the successes and the failures by their entries'
+/// ids.
 pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failure> {
     let records = call.read::<Batch>()?.entries.0;
     let ids: Vec<_> = records.iter().filter_map(|record| record.id.clone()).collect();
@@ -98,6 +100,7 @@ pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failur
             ),
         ));
     }
+
     let mut successes = Vec::new();
     let mut failures = Vec::new();
     let outcomes =
@@ -132,10 +135,11 @@ pub(in crate::rest) async fn stream(
         end: Instant::now() + STREAM_MAX,
     };
     // Read before answering: only a read sends `100 Continue` to a client that expects it.
-    let first = stream.group(BODY_MAX).await;
+    let first = stream.next_group(BODY_MAX).await;
     if first.objects.is_empty() {
         return Err(first.end.and_then(Result::err).unwrap_or_else(no_body));
     }
+
     let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
     let access = call.shared.access.clone();
     let caller = call.caller.clone();
@@ -143,6 +147,7 @@ pub(in crate::rest) async fn stream(
     Ok(Answer::streamed(answer))
 }
 
+/// A request body that is a sequence of records in JSON.
 struct Stream {
     shared: Rc<Shared>,
     caller: Caller,
@@ -153,19 +158,26 @@ struct Stream {
     splitter: Splitter,
     /// The unprocessed rest of the latest piece of the body.
     unread: Bytes,
+    /// Whether the first piece of the body has arrived.
     has_begun: bool,
+    /// When the stream has lasted for `STREAM_MAX`.
     end: Instant,
 }
 
 /// Records of a stream that are written together.
 struct Group {
+    /// The JSON of each record.
     objects: Vec<Vec<u8>>,
+    /// The memory reserved for `objects`.
     room: Held,
     /// How the stream has ended after these records, if it has.
     end: Option<Result<(), Failure>>,
 }
 
 impl Stream {
+    /// Writes `group` and each following group, and sends a line for each record to `pieces`, until
+    /// the body ends or the client leaves. If too many bytes of answers are queued, it reads no
+    /// more until the client has taken them.
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
         // The bytes of answers queued since the client last caught up, and their memory.
         let mut ahead = 0;
@@ -174,8 +186,8 @@ impl Stream {
             let count = group.objects.len();
             let written = self.write(&mut group).await;
             let outcomes = written.unwrap_or_else(|failure| vec![Err(failure); count]);
-            let last = group.end.clone().and_then(Result::err).map(Err);
-            let lines = outcomes.into_iter().chain(last).map(|outcome| match outcome {
+            let final_error = group.end.clone().and_then(Result::err).map(Err);
+            let lines = outcomes.into_iter().chain(final_error).map(|outcome| match outcome {
                 Ok(mut written) => {
                     written["error_code"] = 200.into();
                     format!("{written}\r\n")
@@ -185,6 +197,7 @@ impl Stream {
             let text: String = lines.collect();
             let has_ended = group.end.is_some();
             drop(group);
+
             if pieces.capacity() == GROUPS_AHEAD {
                 ahead = 0;
                 room = self.share.answers();
@@ -203,24 +216,30 @@ impl Stream {
                 ahead = 0;
                 room = self.share.answers();
             }
-            group = self.group(SILENCE_MAX).await;
+
+            group = self.next_group(SILENCE_MAX).await;
         }
     }
 
     /// Writes the records of a group if the login is still valid. Otherwise they fail, and the stream ends.
     async fn write(&self, group: &mut Group) -> Result<Vec<Result<Value, Failure>>, Failure> {
-        if let Err(refusal) = self.shared.access.holds(&self.login, self.caller.address).await {
+        if let Err(refusal) = self.shared.access.check_login(&self.login, self.caller.address).await
+        {
             group.end = Some(Ok(()));
             return Err(refusal.into());
         }
+
         let mut parsed = self.share.parsed();
         let bytes = group.objects.iter().map(Vec::len).sum();
         if !wait_for(&mut parsed, cost(bytes, 2 * group.objects.len())).await {
             return Err(Failure::busy());
         }
+
         let records = group.objects.drain(..).map(|object| from_json(&object)).collect();
         let late = |_| {
-            Failure::passing("The record has taken too long. It may or may not have been written.")
+            Failure::transient(
+                "The record has taken too long. It may or may not have been written.",
+            )
         };
         timeout(CALL_MAX, write(&self.shared, &self.caller, &self.topic, records))
             .await
@@ -228,17 +247,19 @@ impl Stream {
     }
 
     /// Waits for a record, at most for `time_limit`, and takes those that follow it at once.
-    async fn group(&mut self, time_limit: Duration) -> Group {
+    async fn next_group(&mut self, time_limit: Duration) -> Group {
         let mut group = Group { objects: Vec::new(), room: self.share.bodies(), end: None };
-        group.end = self
-            .fill(&mut group, time_limit)
-            .await
-            .map(|has_ended| has_ended.then_some(()))
-            .transpose();
+        group.end = match self.fill(&mut group, time_limit).await {
+            Ok(false) => None,
+            Ok(true) => Some(Ok(())),
+            Err(failure) => Some(Err(failure)),
+        };
         group
     }
 
-    /// Reads records from the body into `group`. Returns whether the body has ended.
+    /// Reads records from the body into `group`, until the group is full or `LINGER` has passed
+    /// since its first record. Waits at most `time_limit` for that record. Returns whether the body
+    /// has ended.
     async fn fill(&mut self, group: &mut Group, time_limit: Duration) -> Result<bool, Failure> {
         let mut until = self.end.min(Instant::now() + time_limit);
         let mut bytes = 0;
@@ -249,6 +270,8 @@ impl Stream {
                     "A stream lasts at most an hour. Send the unanswered records in a new one.",
                 ));
             }
+
+            // Take the next record from the bytes that have arrived, and reserve its memory.
             let mut rest = &self.unread[..];
             let object = self.splitter.take(&mut rest)?;
             self.unread.advance(self.unread.len() - rest.len());
@@ -261,12 +284,15 @@ impl Stream {
                 group.objects.push(object);
                 continue;
             }
+
+            // Those bytes are used up. A record that has begun must be complete within `BODY_MAX`.
             if self.splitter.open_bytes() > 0 {
                 until = until.min(Instant::now() + BODY_MAX);
             }
             match body_limits::piece(&mut self.upload, until).await.transpose()? {
                 Some(Some(piece)) => {
-                    if !std::mem::replace(&mut self.has_begun, true) {
+                    if !self.has_begun {
+                        self.has_begun = true;
                         check_start(&piece)?;
                     }
                     self.unread = piece;
@@ -283,7 +309,8 @@ impl Stream {
     }
 }
 
-/// Writes records, and returns the answer for each.
+/// Encodes and writes records, and returns the answer for each, in order. An entry of `records`
+/// that could not be parsed keeps its failure.
 async fn write(
     shared: &Shared,
     caller: &Caller,
@@ -293,22 +320,27 @@ async fn write(
     if records.iter().all(Result::is_err) {
         return Ok(records.into_iter().filter_map(Result::err).map(Err).collect());
     }
+
     let mut client = shared.clients.lease(caller).await?;
     let (cluster, producer) = client.parts();
     let target = Target::find(cluster, topic).await?;
+    let (encoded, _memory) = encode_all(shared, caller, topic, records).await?;
+
+    // Send the records that could be encoded. `descriptions` keeps an entry for every record.
     let mut outgoing = Vec::new();
-    let (encoded, _effort) = encode_all(shared, caller, topic, records).await?;
-    let encoded: Vec<_> = encoded
-        .into_iter()
-        .map(|encoded| {
-            encoded.map(|(record, parts)| {
+    let mut descriptions = Vec::with_capacity(encoded.len());
+    for result in encoded {
+        match result {
+            Ok((record, parts)) => {
                 outgoing.push(record);
-                parts
-            })
-        })
-        .collect();
+                descriptions.push(Ok(parts));
+            }
+            Err(failure) => descriptions.push(Err(failure)),
+        }
+    }
     let mut outcomes = producer.send(cluster, &target, &outgoing).await.into_iter();
-    let answers = encoded.into_iter().map(|parts| {
+
+    let answers = descriptions.into_iter().map(|parts| {
         let parts = parts?;
         let Written { partition, offset, timestamp } =
             outcomes.next().expect("each record has an outcome")?;
@@ -319,7 +351,9 @@ async fn write(
             "offset": offset,
             "timestamp": time::text(timestamp),
         });
-        parts.into_iter().for_each(|(part, described)| answer[part.name()] = described);
+        for (part, described) in parts {
+            answer[part.name()] = described;
+        }
         Ok(answer)
     });
     Ok(answers.collect())
@@ -328,36 +362,38 @@ async fn write(
 /// The record to write, and the descriptions of its key and value for the answer.
 type Encoded = (Outgoing, Vec<(Part, Value)>);
 
-/// Encodes records in groups, each limited by how many schemas may be held in memory at once.
+/// Encodes records in runs, each limited by how many schemas may be held in memory at once. The
+/// returned `EncodingMemory` keeps the memory of the encoded records reserved.
 async fn encode_all(
     shared: &Shared,
     caller: &Caller,
     topic: &str,
     records: Vec<Result<Record, Failure>>,
-) -> Result<(Vec<Result<Encoded, Failure>>, Effort), Failure> {
+) -> Result<(Vec<Result<Encoded, Failure>>, EncodingMemory), Failure> {
     let mut records = records.into_iter().peekable();
     let mut encoded = Vec::new();
-    let mut effort = Effort::begin(shared.registry.share(caller).answers());
+    let mut memory = EncodingMemory::begin(shared.registry.share(caller).answers());
     while records.peek().is_some() {
         let schemas = shared.schemas(caller);
-        let mut encoders = Encoders { schemas, topic, known: HashMap::new(), held_bytes: 0 };
+        let mut encoders = Encoders { schemas, topic, cache: HashMap::new(), held_bytes: 0 };
         let mut prepared = Vec::new();
         while let Some(record) = records.next_if(|_| encoders.held_bytes < HELD_BYTES_MAX) {
             prepared.push(encoders.prepare(record).await);
         }
+
         let now = shared.timestamp();
         let encoding = move |job: &Job| {
             let run: Vec<Result<Encoded, Failure>> = prepared
                 .into_iter()
-                .map(|prepared| encode(prepared?, now, &mut effort, job))
+                .map(|prepared| encode(prepared?, now, &mut memory, job))
                 .collect();
-            (run, effort)
+            (run, memory)
         };
         let (run, spent) = encoders.schemas.source.work(encoding).await?;
         encoded.extend(run);
-        effort = spent;
+        memory = spent;
     }
-    Ok((encoded, effort))
+    Ok((encoded, memory))
 }
 
 /// A record with the encoders of its key and its value.
@@ -367,7 +403,8 @@ type Prepared = (Record, [Option<Encoder>; 2]);
 struct Encoders<'a> {
     schemas: Schemas,
     topic: &'a str,
-    known: HashMap<(bool, Naming, Choice), Result<Encoder, Failure>>,
+    /// The encoders by whether they are for keys, their subject and their schema.
+    cache: HashMap<(bool, Naming, Choice), Result<Encoder, Failure>>,
     /// The maximum memory that the held schemas may take.
     held_bytes: usize,
 }
@@ -375,14 +412,20 @@ struct Encoders<'a> {
 impl Encoders<'_> {
     async fn prepare(&mut self, record: Result<Record, Failure>) -> Result<Prepared, Failure> {
         let record = record?;
-        let key = self.of(Part::Key, record.key.as_ref()).await?;
-        let value = self.of(Part::Value, record.value.as_ref()).await?;
+        let key = self.encoder_for(Part::Key, record.key.as_ref()).await?;
+        let value = self.encoder_for(Part::Value, record.value.as_ref()).await?;
         Ok((record, [key, value]))
     }
 
-    async fn of(&mut self, part: Part, data: Option<&Data>) -> Result<Option<Encoder>, Failure> {
+    /// Returns the encoder that the fields of `data` ask for, or `None` if the record lacks this
+    /// part. Without a type, an id or a version, that is the latest schema of the subject.
+    async fn encoder_for(
+        &mut self,
+        part: Part,
+        data: Option<&Data>,
+    ) -> Result<Option<Encoder>, Failure> {
         let Some(data) = data else { return Ok(None) };
-        let form = data.r#type.as_deref().map(Embedded::named).transpose()?;
+        let form = data.r#type.as_deref().map(Embedded::from_name).transpose()?;
         let names_subject = data.subject.is_some() || data.subject_name_strategy.is_some();
         let choice = match (form, data.schema_id, data.schema_version, &data.schema) {
             (Some(Embedded::Schema(format)), None, None, Some(text)) => {
@@ -403,6 +446,7 @@ impl Encoders<'_> {
                 ));
             }
         };
+
         let naming = match (&data.subject, data.subject_name_strategy.as_deref()) {
             (Some(subject), None) => Naming::Subject(subject.clone()),
             (None, None | Some("TOPIC_NAME")) => Naming::Topic,
@@ -414,56 +458,62 @@ impl Encoders<'_> {
                 ));
             }
         };
+
         let key = (part == Part::Key, naming, choice);
-        if let Some(known) = self.known.get(&key) {
-            return known.clone().map(Some);
+        if let Some(cached) = self.cache.get(&key) {
+            return cached.clone().map(Some);
         }
         let writer = self.schemas.writer((self.topic, part), &key.1, &key.2, None).await;
         self.held_bytes += writer.as_ref().map_or(0, |writer| writer.bytes_max());
         let encoder = writer.map(|writer| Encoder::Schema(Arc::new(writer))).map_err(Failure::from);
-        self.known.entry(key).or_insert(encoder).clone().map(Some)
+        self.cache.entry(key).or_insert(encoder).clone().map(Some)
     }
 }
 
+/// Encodes one record, and describes its key and its value for the answer. `now` is the timestamp
+/// of a record that has none.
 fn encode(
     (record, encoders): Prepared,
     now: Millis,
-    effort: &mut Effort,
+    memory: &mut EncodingMemory,
     job: &Job,
 ) -> Result<Encoded, Failure> {
-    effort.check(job)?;
+    memory.check(job)?;
     let headers = record
         .headers
-        .map(|json| from_json::<Few<Header>>(json.get().as_bytes()))
+        .map(|json| from_json::<BoundedList<Header>>(json.get().as_bytes()))
         .transpose()?
-        .map(|all| all.0)
+        .map(|list| list.0)
         .unwrap_or_default();
-    effort.count_headers(headers.len())?;
+    memory.count_headers(headers.len())?;
     let headers = headers
         .into_iter()
         .map(|Header { name, value }| {
             let value = value.map(|value| BASE64.decode(value)).transpose();
-            Ok((
-                name,
-                value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?,
-            ))
+            let value =
+                value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?;
+            Ok((name, value))
         })
         .collect::<Result<_, Failure>>()?;
+
     let mut bytes = [None, None];
     let mut described = Vec::new();
-    for (at, (part, data)) in
+    for (index, (part, data)) in
         [(Part::Key, record.key), (Part::Value, record.value)].into_iter().enumerate()
     {
-        let (Some(encoder), Some(data)) = (&encoders[at], data) else { continue };
-        bytes[at] = encoder.encode(part, data.data.as_deref(), effort)?;
-        let mut about = json!({"type": encoder.form().names().0, "size": bytes[at].as_ref().map_or(0, Vec::len)});
+        let (Some(encoder), Some(data)) = (&encoders[index], data) else { continue };
+        bytes[index] = encoder.encode(part, data.data.as_deref(), memory)?;
+        let size = bytes[index].as_ref().map_or(0, Vec::len);
+        let mut about = json!({"type": encoder.form().name(), "size": size});
         if let Some(writer) = encoder.writer() {
             about["subject"] = writer.subject.as_str().into();
-            (about["schema_id"], about["schema_version"]) =
-                (writer.id.into(), writer.version.into());
+            about["schema_id"] = writer.id.into();
+            about["schema_version"] = writer.version.into();
         }
         described.push((part, about));
     }
-    let ([key, value], timestamp) = (bytes, record.timestamp.map_or(now, |time| time.0));
+
+    let [key, value] = bytes;
+    let timestamp = record.timestamp.map_or(now, |time| time.0);
     Ok((Outgoing { partition: record.partition_id, timestamp, key, value, headers }, described))
 }

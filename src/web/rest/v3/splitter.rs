@@ -15,8 +15,9 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Takes bytes from the start of `piece` until an object is whole, and returns that. After an error the place of
-    /// the next object is unknown.
+    /// Consumes bytes from the start of `piece` until an object is complete, and returns the
+    /// object. Returns `None` if `piece` ends first. After an error the stream cannot go on,
+    /// because the start of the next object is unknown.
     pub(super) fn take(&mut self, piece: &mut &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         while let Some((&byte, rest)) = piece.split_first() {
             *piece = rest;
@@ -31,6 +32,7 @@ impl Splitter {
             if self.open.len() >= BODY_BYTES_MAX {
                 return Err(too_long());
             }
+
             self.open.push(byte);
             match (self.quoting.covers(byte), byte) {
                 (false, b'{') => self.depth += 1,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::links::{Links, Place};
-use crate::rest::body_limits::Few;
+use crate::rest::body_limits::BoundedList;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::{Failure, check};
 use vltava_client::Cluster;
@@ -25,24 +25,25 @@ const CHANGE_MS: i32 = 10_000;
 /// How long a change may take to reach the metadata of this broker.
 const SPREAD_MAX: Duration = Duration::from_secs(3);
 
+/// Answers a call below `/topics`. `path` has the segments after that.
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
     let links = Links::new(call);
     match (call.method(), path) {
         ("GET", []) => {
-            let topics = with_operations(call, None).await?;
+            let topics = describe_topics(call, None).await?;
             links
                 .list("KafkaTopic", "/topics")
-                .with(topics.iter().map(|topic| shown(&links, topic)))
+                .finish_with(topics.iter().map(|topic| topic_to_json(&links, topic)))
         }
         ("POST", []) => create(call).await,
         ("GET", [name]) => {
-            let topic = with_operations(call, Some(name)).await?.pop();
-            Ok(shown(&links, &checked(topic)?).into())
+            let topic = describe_topics(call, Some(name)).await?.pop();
+            Ok(topic_to_json(&links, &checked(topic)?).into())
         }
         ("PATCH", [name]) => extend(call, name).await,
         ("DELETE", [name]) => delete(call, name).await,
-        ("GET", [name, "partitions", one, "reassignment" | "reassignments"]) => {
-            reassignments(call, name, one).await
+        ("GET", [name, "partitions", partition, "reassignment" | "reassignments"]) => {
+            reassignments(call, name, partition).await
         }
         ("GET", [name, "partitions", rest @ ..]) => partitions(call, name, rest).await,
         _ => Err(Failure::no_route()),
@@ -50,7 +51,7 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
 }
 
 /// All topics that the user may see.
-pub(in crate::rest) async fn all(
+pub(in crate::rest) async fn list_topics(
     cluster: &mut Cluster,
 ) -> Result<Vec<MetadataResponseTopic>, Failure> {
     Ok(listed(cluster.metadata(None, false).await?.topics))
@@ -59,30 +60,34 @@ pub(in crate::rest) async fn all(
 /// The topics in order and without internal ones, as Kafka's admin client lists them.
 fn listed(mut topics: Vec<MetadataResponseTopic>) -> Vec<MetadataResponseTopic> {
     topics.retain(|topic| !topic.is_internal);
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_by(|left, right| left.name.cmp(&right.name));
     topics
 }
 
-pub(in crate::rest) async fn found(
+pub(in crate::rest) async fn find_topic(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<MetadataResponseTopic, Failure> {
     checked(cluster.metadata(Some(&[name.to_owned()]), false).await?.topics.pop())
 }
 
+/// Fails if the topic is missing or has an error. Sorts its partitions.
 fn checked(topic: Option<MetadataResponseTopic>) -> Result<MetadataResponseTopic, Failure> {
     let mut topic = topic.ok_or_else(|| Failure::missing("The topic"))?;
     check(topic.error_code, None)?;
-    topic.partitions.sort_by_key(|one| one.partition_index);
+    topic.partitions.sort_by_key(|partition| partition.partition_index);
     Ok(topic)
 }
 
-pub(in crate::rest) fn partition_of(
+pub(in crate::rest) fn find_partition(
     topic: &MetadataResponseTopic,
     partition: PartitionId,
 ) -> Result<&MetadataResponsePartition, Failure> {
-    let found = topic.partitions.iter().find(|one| one.partition_index == partition);
-    found.ok_or_else(|| Failure::missing(format!("The partition {partition}")))
+    topic
+        .partitions
+        .iter()
+        .find(|candidate| candidate.partition_index == partition)
+        .ok_or_else(|| Failure::missing(format!("The partition {partition}")))
 }
 
 /// The first and the next offset of a partition.
@@ -101,7 +106,7 @@ pub(in crate::rest) async fn bounds(
 }
 
 /// One topic or all, with the user's rights on each if the query asks for them.
-async fn with_operations(
+async fn describe_topics(
     call: &Call<'_>,
     name: Option<&str>,
 ) -> Result<Vec<MetadataResponseTopic>, Failure> {
@@ -121,22 +126,22 @@ async fn with_operations(
     Ok(if name.is_some() { topics } else { listed(topics) })
 }
 
-fn shown(links: &Links, topic: &MetadataResponseTopic) -> Value {
+fn topic_to_json(links: &Links, topic: &MetadataResponseTopic) -> Value {
     let replicas = topic.partitions.first().map_or(0, |first| first.replica_nodes.len());
-    let mut shown = sketch(
+    let mut resource = topic_resource(
         links,
         topic.name.as_deref().unwrap_or_default(),
         json!(topic.partitions.len()),
         json!(replicas),
     );
-    let allowed = (0..31).filter(|code| topic.topic_authorized_operations & 1 << code != 0);
-    shown["authorized_operations"] =
+    let allowed = (0..31).filter(|code| topic.topic_authorized_operations & (1 << code) != 0);
+    resource["authorized_operations"] =
         allowed.filter_map(Operation::from_code).map(Operation::name).collect();
-    shown["is_internal"] = topic.is_internal.into();
-    shown
+    resource["is_internal"] = topic.is_internal.into();
+    resource
 }
 
-fn sketch(links: &Links, name: &str, partitions: Value, replicas: Value) -> Value {
+fn topic_resource(links: &Links, name: &str, partitions: Value, replicas: Value) -> Value {
     let place = Place::topic(name);
     let fields = json!({
         "topic_name": name,
@@ -151,11 +156,12 @@ fn sketch(links: &Links, name: &str, partitions: Value, replicas: Value) -> Valu
     links.resource("KafkaTopic", &place, fields)
 }
 
-/// Waits a moment until this broker's metadata has a topic with so many partitions, so that the next call sees it.
-async fn spread(cluster: &mut Cluster, name: &str, is_done: impl Fn(usize) -> bool) {
+/// Waits briefly until `is_done` accepts the topic's partition count in this broker's metadata, so
+/// that the client's next call sees the change. A missing topic has the count 0.
+async fn wait_for_metadata(cluster: &mut Cluster, name: &str, is_done: impl Fn(usize) -> bool) {
     let mut pause = Pause::until(SPREAD_MAX);
     loop {
-        let count = match found(cluster, name).await {
+        let count = match find_topic(cluster, name).await {
             Ok(topic) => topic.partitions.len(),
             Err(failure) if failure.code == Failure::NO_TOPIC => 0,
             Err(_) => return,
@@ -173,7 +179,7 @@ struct Creation {
     partitions_count: Option<i32>,
     replication_factor: Option<i16>,
     replicas_assignments: Option<BTreeMap<PartitionId, Vec<NodeId>>>,
-    configs: Option<Few<Setting>>,
+    configs: Option<BoundedList<Setting>>,
     validate_only: Option<bool>,
 }
 
@@ -184,9 +190,14 @@ struct Setting {
     value: Option<String>,
 }
 
+/// Creates a topic, or only validates the request.
 async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
     let asked: Creation = call.read()?;
-    let configs = asked.configs.into_iter().flat_map(|all| all.0).map(|it| (it.name, it.value));
+    let configs = asked
+        .configs
+        .into_iter()
+        .flat_map(|list| list.0)
+        .map(|setting| (setting.name, setting.value));
     let count = asked.partitions_count.unwrap_or(-1);
     let factor = asked.replication_factor.unwrap_or(-1);
     let mut topic = topics::new(&asked.topic_name, count, factor, configs);
@@ -194,8 +205,9 @@ async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
     let validate_only = asked.validate_only.unwrap_or(false);
     let mut request = topics::create_request(vec![topic], CHANGE_MS);
     request.validate_only = validate_only;
+
     let mut client = call.client().await?;
-    let made = client
+    let created = client
         .cluster()
         .call(&request)
         .await?
@@ -203,13 +215,14 @@ async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
         .pop()
         .ok_or_else(|| Failure::missing("The topic"))?;
     if !validate_only {
-        spread(client.cluster(), &asked.topic_name, |count| count > 0).await;
+        wait_for_metadata(client.cluster(), &asked.topic_name, |count| count > 0).await;
     }
-    let topic = sketch(
+
+    let topic = topic_resource(
         &Links::new(call),
         &asked.topic_name,
-        made.num_partitions.into(),
-        made.replication_factor.into(),
+        created.num_partitions.into(),
+        created.replication_factor.into(),
     );
     Ok(Answer::json(if validate_only { 200 } else { 201 }, &topic))
 }
@@ -224,37 +237,41 @@ async fn extend(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let count = call.read::<Extension>()?.partitions_count;
     let mut client = call.client().await?;
     topics::add_partitions(client.cluster(), [(name.to_owned(), None)], count, CHANGE_MS).await?;
-    spread(client.cluster(), name, |known| {
-        usize::try_from(count).is_ok_and(|count| known >= count)
+    wait_for_metadata(client.cluster(), name, |current| {
+        usize::try_from(count).is_ok_and(|count| current >= count)
     })
     .await;
-    Ok(shown(&Links::new(call), &found(client.cluster(), name).await?).into())
+    Ok(topic_to_json(&Links::new(call), &find_topic(client.cluster(), name).await?).into())
 }
 
 async fn delete(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let mut client = call.client().await?;
     topics::delete(client.cluster(), vec![name.to_owned()], CHANGE_MS).await?;
-    spread(client.cluster(), name, |count| count == 0).await;
+    wait_for_metadata(client.cluster(), name, |count| count == 0).await;
     Ok(Answer::done())
 }
 
+/// Answers a call below a topic's `/partitions`. `path` has the segments after that.
 async fn partitions(call: &Call<'_>, name: &str, path: &[&str]) -> Result<Answer, Failure> {
     let links = Links::new(call);
     let mut client = call.client().await?;
-    let topic = found(client.cluster(), name).await?;
+    let topic = find_topic(client.cluster(), name).await?;
     let [id, path @ ..] = path else {
         let list = links.list("KafkaPartition", &Place::topic(name).only("partitions").path);
-        return list.with(topic.partitions.iter().map(|one| partition(&links, name, one)));
+        return list.finish_with(
+            topic.partitions.iter().map(|partition| partition_to_json(&links, name, partition)),
+        );
     };
-    let one = partition_of(&topic, number(id)?)?;
-    let place = Place::partition(name, one.partition_index);
+
+    let partition = find_partition(&topic, number(id)?)?;
+    let place = Place::partition(name, partition.partition_index);
     match path {
-        [] => Ok(partition(&links, name, one).into()),
+        [] => Ok(partition_to_json(&links, name, partition).into()),
         ["offset"] => {
-            let [first, next] = bounds(client.cluster(), name, one.partition_index).await?;
+            let [first, next] = bounds(client.cluster(), name, partition.partition_index).await?;
             let fields = json!({
                 "topic_name": name,
-                "partition_id": one.partition_index,
+                "partition_id": partition.partition_index,
                 "earliest_offset": first,
                 "latest_offset": next,
             });
@@ -262,17 +279,24 @@ async fn partitions(call: &Call<'_>, name: &str, path: &[&str]) -> Result<Answer
         }
         ["replicas"] => {
             let list = links.list("KafkaReplica", &place.only("replicas").path);
-            list.with(one.replica_nodes.iter().map(|id| replica(&links, name, one, *id)))
+            list.finish_with(
+                partition
+                    .replica_nodes
+                    .iter()
+                    .map(|id| replica_to_json(&links, name, partition, *id)),
+            )
         }
         ["replicas", id] => match number(id)? {
-            id if one.replica_nodes.contains(&id) => Ok(replica(&links, name, one, id).into()),
+            id if partition.replica_nodes.contains(&id) => {
+                Ok(replica_to_json(&links, name, partition, id).into())
+            }
             id => Err(Failure::missing(format!("A replica on the broker {id}"))),
         },
         _ => Err(Failure::no_route()),
     }
 }
 
-fn partition(links: &Links, topic: &str, partition: &MetadataResponsePartition) -> Value {
+fn partition_to_json(links: &Links, topic: &str, partition: &MetadataResponsePartition) -> Value {
     let place = Place::partition(topic, partition.partition_index);
     let leader = (partition.leader_id >= 0)
         .then(|| links.related(&place.child("replica", partition.leader_id).path));
@@ -286,7 +310,7 @@ fn partition(links: &Links, topic: &str, partition: &MetadataResponsePartition) 
     links.resource("KafkaPartition", &place, fields)
 }
 
-fn replica(
+fn replica_to_json(
     links: &Links,
     topic: &str,
     partition: &MetadataResponsePartition,
@@ -311,12 +335,15 @@ pub(super) async fn replicas_on(call: &Call<'_>, broker: NodeId) -> Result<Answe
     let links = &Links::new(call);
     let topics = call.client().await?.cluster().metadata(None, false).await?.topics;
     let replicas = topics.iter().flat_map(|topic| {
-        let here = topic.partitions.iter().filter(|one| one.replica_nodes.contains(&broker));
-        here.map(|one| replica(links, topic.name.as_deref().unwrap_or_default(), one, broker))
+        let hosted =
+            topic.partitions.iter().filter(|partition| partition.replica_nodes.contains(&broker));
+        hosted.map(|partition| {
+            replica_to_json(links, topic.name.as_deref().unwrap_or_default(), partition, broker)
+        })
     });
     links
         .list("KafkaReplica", &Place::broker(broker).only("partition-replicas").path)
-        .with(replicas)
+        .finish_with(replicas)
 }
 
 /// The reassignments under way. A dash stands for all topics, or for all partitions.
@@ -325,30 +352,33 @@ async fn reassignments(call: &Call<'_>, topic: &str, partition: &str) -> Result<
     let links = &Links::new(call);
     let mut client = call.client().await?;
     if topic != "-" {
-        found(client.cluster(), topic).await?;
+        find_topic(client.cluster(), topic).await?;
     }
+
     let mut ongoing = partitions::reassignments(client.cluster(), CHANGE_MS).await?;
-    ongoing.retain(|(at, _)| {
-        (topic == "-" || at.topic == topic) && only.is_none_or(|only| only == at.partition)
+    ongoing.retain(|(partition, _)| {
+        (topic == "-" || partition.topic == topic)
+            && only.is_none_or(|only| only == partition.partition)
     });
-    let mut all = ongoing.iter().map(|(at, moving)| {
-        let place = Place::partition(&at.topic, at.partition);
+    let mut resources = ongoing.iter().map(|(partition, moving)| {
+        let place = Place::partition(&partition.topic, partition.partition);
         let fields = json!({
-            "topic_name": at.topic,
-            "partition_id": at.partition,
+            "topic_name": partition.topic,
+            "partition_id": partition.partition,
             "adding_replicas": moving.adding,
             "removing_replicas": moving.removing,
             "replicas": links.below(&place, "replicas"),
         });
         links.resource("KafkaReassignment", &place.only("reassignment"), fields)
     });
+
     match only {
-        Some(_) => Ok(all
+        Some(_) => Ok(resources
             .next()
             .ok_or_else(|| Failure::missing("A reassignment of the partition"))?
             .into()),
         None => links
             .list("KafkaReassignment", &Place::topic(topic).only("partitions/-/reassignment").path)
-            .with(all),
+            .finish_with(resources),
     }
 }
