@@ -15,7 +15,9 @@ const RESERVED: &str = "confluent:reserved";
 /// The most characters of an old schema that a message quotes.
 const QUOTED_MAX: usize = 10 * 1024;
 
-/// The reasons why `draft` is incompatible with the versions `earlier` (oldest first). Empty if compatible.
+/// Returns the reasons why `draft` is incompatible with the versions `earlier`, which are oldest
+/// first. The list is empty if it is compatible. Versions are compared from the newest back, and
+/// only the first that is incompatible is reported.
 pub(super) fn objections(
     scope: Scope<'_>,
     settings: &Settings,
@@ -23,11 +25,12 @@ pub(super) fn objections(
     earlier: &[&Arc<Version>],
 ) -> Result<Vec<String>, Fault> {
     let validates_fields = settings.flag("validateFields") == Some(true);
-    let mut found = Vec::new();
+    let mut reasons = Vec::new();
     if validates_fields {
         draft.schema.check_fields()?;
-        found = about_reserved_fields(draft, earlier.last().map(|version| &*version.content));
+        reasons = check_reserved_fields(draft, earlier.last().map(|version| &*version.content));
     }
+
     let level = settings.level();
     let count = match level {
         "NONE" => 0,
@@ -41,16 +44,19 @@ pub(super) fn objections(
     for version in earlier.iter().rev().filter(|version| is_in_group(version)).take(count) {
         let differences = compare(scope, settings, draft, version)?;
         if !differences.is_empty() {
-            found.extend(differences);
+            reasons.extend(differences);
             break;
         }
     }
-    if !found.is_empty() {
-        found.push(format!("{{validateFields: '{validates_fields}', compatibility: '{level}'}}"));
+
+    if !reasons.is_empty() {
+        reasons.push(format!("{{validateFields: '{validates_fields}', compatibility: '{level}'}}"));
     }
-    Ok(found)
+    Ok(reasons)
 }
 
+/// Returns the incompatibilities between `draft` and one stored version, in the directions that the
+/// compatibility level asks for. If there are any, the version's number and text follow them.
 fn compare(
     scope: Scope<'_>,
     settings: &Settings,
@@ -69,24 +75,26 @@ fn compare(
         Some("LENIENT") => Policy::Lenient,
         _ => Policy::Strict,
     };
-    let mut found = Vec::new();
+
+    let mut reasons = Vec::new();
     if !settings.level().starts_with("BACKWARD") {
-        let all = old.incompatibilities(&draft.schema, policy);
-        found.extend(all.iter().map(|one| one.message(Reader::Old)));
+        let differences = old.incompatibilities(&draft.schema, policy);
+        reasons.extend(differences.iter().map(|difference| difference.message(Reader::Old)));
     }
     if !settings.level().starts_with("FORWARD") {
-        let all = draft.schema.incompatibilities(&old, policy);
-        found.extend(all.iter().map(|one| one.message(Reader::New)));
+        let differences = draft.schema.incompatibilities(&old, policy);
+        reasons.extend(differences.iter().map(|difference| difference.message(Reader::New)));
     }
-    if !found.is_empty() {
-        found.push(format!("{{oldSchemaVersion: {}}}", version.number));
+
+    if !reasons.is_empty() {
+        reasons.push(format!("{{oldSchemaVersion: {}}}", version.number));
         let text = &version.content.text;
-        found.push(match text.char_indices().nth(QUOTED_MAX) {
+        reasons.push(match text.char_indices().nth(QUOTED_MAX) {
             Some((end, _)) => format!("{{oldSchema: <truncated> '{}...'}}", &text[..end]),
             None => format!("{{oldSchema: '{text}'}}"),
         });
     }
-    Ok(found)
+    Ok(reasons)
 }
 
 fn reserved_fields(content: &Content) -> BTreeSet<&str> {
@@ -94,16 +102,17 @@ fn reserved_fields(content: &Content) -> BTreeSet<&str> {
     names.map(str::trim).filter(|name| !name.is_empty()).collect()
 }
 
-/// The objections about reserved fields. Clients match the wording of these messages.
-fn about_reserved_fields(draft: &Draft, latest: Option<&Content>) -> Vec<String> {
-    let now = reserved_fields(&draft.content);
+/// Returns a reason for each reserved name that the draft no longer reserves, and for each that it
+/// uses as a field. Clients match the wording of these messages.
+fn check_reserved_fields(draft: &Draft, latest: Option<&Content>) -> Vec<String> {
+    let reserved = reserved_fields(&draft.content);
     let before = latest.map(reserved_fields);
-    let freed = before.iter().flatten().filter(|name| !now.contains(*name)).map(|name| {
+    let freed = before.iter().flatten().filter(|name| !reserved.contains(*name)).map(|name| {
         format!(
             "The new schema has reserved field {name} removed from {RESERVED}: list it there again."
         )
     });
-    let used = now.iter().filter(|name| draft.schema.has_top_level_field(name)).map(|name| {
+    let used = reserved.iter().filter(|name| draft.schema.has_top_level_field(name)).map(|name| {
         format!("A field of the new schema conflicts with the reserved field {name}: give it another name.")
     });
     freed.chain(used).collect()

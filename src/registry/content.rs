@@ -30,9 +30,11 @@ pub(super) struct Reference {
 
 impl Reference {
     fn read(object: &Object) -> Result<Self, Fault> {
-        let named = (json::text(object, "name")?, json::text(object, "subject")?);
-        match (named, json::number(object, "version")?) {
-            ((Some(name), Some(subject)), Some(version)) => Ok(Self { subject, version, name }),
+        let name = json::text(object, "name")?;
+        let subject = json::text(object, "subject")?;
+        let version = json::number(object, "version")?;
+        match (name, subject, version) {
+            (Some(name), Some(subject), Some(version)) => Ok(Self { subject, version, name }),
             _ => Err(Fault::invalid_schema("a reference needs a name, a subject and a version")),
         }
     }
@@ -72,14 +74,19 @@ impl Content {
         })
     }
 
-    /// Adds the schema's fields to a response or record value. Old clients expect no type for Avro.
+    /// Adds the schema's fields to a response or to a record's value. The type `AVRO` is written
+    /// only with `names_avro`, because old clients expect no type for Avro.
     pub(super) fn write(&self, object: &mut Object, names_avro: bool) {
         if names_avro || self.kind != AVRO {
             json::put(object, "schemaType", json!(self.kind));
         }
         json::put(object, "references", self.references.iter().map(Reference::to_json).collect());
-        object.extend(self.metadata.iter().map(|it| ("metadata".to_owned(), it.to_json())));
-        object.extend(self.rules.iter().map(|it| ("ruleSet".to_owned(), it.to_json())));
+        if let Some(metadata) = &self.metadata {
+            object.insert("metadata".to_owned(), metadata.to_json());
+        }
+        if let Some(rules) = &self.rules {
+            object.insert("ruleSet".to_owned(), rules.to_json());
+        }
         json::put(object, "schema", json!(self.text));
     }
 
@@ -140,9 +147,9 @@ pub(super) struct Version {
     pub(super) stored_hash: Option<String>,
     pub(super) content: Arc<Content>,
     /// The hashes of the schema's texts, computed on first use; none if the schema cannot be parsed.
-    pub(super) prints: OnceLock<Option<TextHashes>>,
+    pub(super) text_hashes: OnceLock<Option<TextHashes>>,
     /// The hash of a Protobuf schema without the parts that a descriptor loses, computed on first use.
-    pub(super) descriptor_print: OnceLock<Option<Hash>>,
+    pub(super) descriptor_hash: OnceLock<Option<Hash>>,
     /// The record names in the schema, cached only for a validation that needs them.
     pub(super) record_names: OnceLock<Option<Arc<RecordNames>>>,
 }
@@ -158,8 +165,8 @@ impl Version {
             guid: content.guid(),
             stored_hash: None,
             content: Arc::new(content),
-            prints: OnceLock::new(),
-            descriptor_print: OnceLock::new(),
+            text_hashes: OnceLock::new(),
+            descriptor_hash: OnceLock::new(),
             record_names: OnceLock::new(),
         }
     }

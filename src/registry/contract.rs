@@ -11,6 +11,7 @@ use crate::json::{self, Object};
 /// The metadata property that holds a schema's version number.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
+/// The metadata of a schema. `tags` has the tags of fields by their paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Metadata {
     pub(super) tags: BTreeMap<String, BTreeSet<String>>,
@@ -23,9 +24,9 @@ impl Metadata {
     pub(super) fn read(outer: &Object, name: &str) -> Result<Option<Self>, Fault> {
         let Some(object) = json::object(outer, name)? else { return Ok(None) };
         let mut tags = BTreeMap::new();
-        if let Some(all) = json::object(object, "tags")? {
-            for path in all.keys() {
-                tags.insert(path.clone(), json::text_set(all, path)?);
+        if let Some(tags_by_path) = json::object(object, "tags")? {
+            for path in tags_by_path.keys() {
+                tags.insert(path.clone(), json::text_set(tags_by_path, path)?);
             }
         }
         let properties = json::text_map(object, "properties")?;
@@ -41,7 +42,7 @@ impl Metadata {
     }
 
     /// These metadata, overridden by `newer`.
-    pub(super) fn under(mut self, newer: Self) -> Self {
+    pub(super) fn merged_with(mut self, newer: Self) -> Self {
         self.tags.extend(newer.tags);
         self.properties.extend(newer.properties);
         self.sensitive.extend(newer.sensitive);
@@ -51,7 +52,9 @@ impl Metadata {
     pub(super) fn hash(&self, digest: &mut Md5) {
         let tags = self.tags.iter().flat_map(|(path, tags)| [path].into_iter().chain(tags));
         let properties = self.properties.iter().flat_map(|(key, value)| [key, value]);
-        tags.chain(properties).chain(&self.sensitive).for_each(|text| digest.update(text));
+        for text in tags.chain(properties).chain(&self.sensitive) {
+            digest.update(text);
+        }
     }
 }
 
@@ -67,6 +70,7 @@ const NAME_MAX: usize = 256;
 /// The rules of a schema. Each rule has its fields in the order in which they are hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
+    /// The rules of each entry of `PHASES`.
     phases: [Vec<Object>; 3],
     /// The rule set's `enableAt`: where clients run the rules. Only newer clients send it.
     enable_at: Option<String>,
@@ -98,55 +102,66 @@ impl Rules {
         let mut names = BTreeSet::new();
         for (list, (phase, modes)) in self.phases.iter().zip(PHASES) {
             for rule in list {
-                let name = text_of(rule, "name");
+                let name = text_field(rule, "name");
                 let checked = if names.insert(name) {
                     check_rule(rule, modes)
                 } else {
                     Err("another rule has this name".to_owned())
                 };
-                let invalid = |why| format!("Invalid rule '{name}' in {phase}: {why}");
-                checked.map_err(|why| Fault::invalid_rules(invalid(why)))?;
+                checked.map_err(|why| {
+                    Fault::invalid_rules(format!("Invalid rule '{name}' in {phase}: {why}"))
+                })?;
             }
         }
         Ok(())
     }
 
     /// These rules followed by `newer`, which replace those of the same names.
-    pub(super) fn under(mut self, newer: Self) -> Self {
+    pub(super) fn merged_with(mut self, newer: Self) -> Self {
         for (list, added) in self.phases.iter_mut().zip(newer.phases) {
-            let names: BTreeSet<_> = added.iter().map(|rule| text_of(rule, "name")).collect();
-            list.retain(|rule| !names.contains(text_of(rule, "name")));
+            let names: BTreeSet<_> = added.iter().map(|rule| text_field(rule, "name")).collect();
+            list.retain(|rule| !names.contains(text_field(rule, "name")));
             list.extend(added);
         }
         Self { enable_at: newer.enable_at.or(self.enable_at), ..self }
     }
 
     pub(super) fn has_type(&self, kind: &str) -> bool {
-        self.phases.iter().flatten().any(|rule| text_of(rule, "type") == kind)
+        self.phases.iter().flatten().any(|rule| text_field(rule, "type") == kind)
     }
 
     pub(super) fn hash(&self, digest: &mut Md5) {
-        self.phases.iter().flatten().flat_map(Object::values).for_each(|it| hash(it, digest));
+        for value in self.phases.iter().flatten().flat_map(Object::values) {
+            hash_value(value, digest);
+        }
     }
 }
 
-fn hash(value: &Value, digest: &mut Md5) {
+fn hash_value(value: &Value, digest: &mut Md5) {
     match value {
         Value::String(text) => digest.update(text),
         Value::Bool(true) => digest.update([1]),
-        Value::Array(values) => values.iter().for_each(|value| hash(value, digest)),
-        Value::Object(pairs) => pairs.iter().for_each(|(key, value)| {
-            digest.update(key);
-            hash(value, digest);
-        }),
+        Value::Array(values) => {
+            for value in values {
+                hash_value(value, digest);
+            }
+        }
+        Value::Object(pairs) => {
+            for (key, value) in pairs {
+                digest.update(key);
+                hash_value(value, digest);
+            }
+        }
         _ => {}
     }
 }
 
-fn text_of<'a>(rule: &'a Object, name: &str) -> &'a str {
+fn text_field<'a>(rule: &'a Object, name: &str) -> &'a str {
     rule.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
+/// Normalizes a rule: puts its known fields into the order in which they are hashed, fills in the
+/// defaults, and drops empty fields.
 fn read_rule(sent: &Object) -> Result<Object, Fault> {
     let mut rule = Object::new();
     for name in [
@@ -175,21 +190,23 @@ fn read_rule(sent: &Object) -> Result<Object, Fault> {
     Ok(rule)
 }
 
+/// Returns what is wrong with a rule, if anything. `modes` are those that its list allows.
 fn check_rule(rule: &Object, modes: [&str; 3]) -> Result<(), String> {
-    let name = text_of(rule, "name");
-    let mode = text_of(rule, "mode");
-    let is_name = name.starts_with(|first: char| first.is_alphabetic() || first == '_')
+    let name = text_field(rule, "name");
+    let mode = text_field(rule, "mode");
+    let has_valid_name = name.starts_with(|first: char| first.is_alphabetic() || first == '_')
         && name.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-'))
         && name.chars().count() <= NAME_MAX;
     let has_two_actions =
-        ["onSuccess", "onFailure"].iter().any(|it| text_of(rule, it).contains(','));
-    if !is_name {
+        ["onSuccess", "onFailure"].iter().any(|field| text_field(rule, field).contains(','));
+
+    if !has_valid_name {
         Err(format!(
             "a name begins with a letter or _, and has at most {NAME_MAX} letters, digits, _ and -"
         ))
-    } else if text_of(rule, "type").is_empty() {
+    } else if text_field(rule, "type").is_empty() {
         Err("it has no type".to_owned())
-    } else if !matches!(text_of(rule, "kind"), "TRANSFORM" | "CONDITION") {
+    } else if !matches!(text_field(rule, "kind"), "TRANSFORM" | "CONDITION") {
         Err("its kind must be TRANSFORM or CONDITION".to_owned())
     } else if !modes.contains(&mode) {
         Err(format!("its mode must be one of {}", modes.join(", ")))

@@ -27,6 +27,7 @@ impl Fault {
         Self::new(Self::DENIED, format!("User is denied operation {need:?} on {thing}"))
     }
 
+    /// The error of a request whose work budget has run out.
     pub(super) fn cut_short() -> Self {
         let why =
             "The request takes too long: ask for fewer schemas, or compare with fewer versions";

@@ -1,4 +1,5 @@
-//! Judges what a version of a schema does to the readers of masked fields. Pure.
+//! Finds the ways in which a version of a schema harms masking: it may reveal a masked field, empty
+//! an unmasked one, or make masked records invalid. Pure.
 //!
 //! A registration is refused for the flaws that it would add, and `GET /masks/TOPIC` lists those that are there.
 
@@ -16,18 +17,28 @@ fn list<'a>(fields: impl IntoIterator<Item = &'a String>) -> String {
     Vec::from_iter(fields.into_iter().map(String::as_str)).join(", ")
 }
 
-/// The reason why a version may show what the one `before` it masks. A field under another name is only a suspicion,
-/// which the next version ends: the schemas cannot tell it from a removal beside an addition.
+/// Returns the reason why the version `after` may show data that the version `before` it masks, or
+/// `None` if there is none.
+///
+/// A masked field that is dropped while a clear field with another name is added is only a
+/// suspicion: the schemas cannot tell a renaming from a removal beside an addition. So that is
+/// reported only while `after` is the latest version.
 pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Option<String> {
     let mut newly_masked = Vec::from_iter(
-        after.tagged.difference(&before.tagged).filter(|it| !before.clear.contains(*it)),
+        after.tagged.difference(&before.tagged).filter(|field| !before.clear.contains(*field)),
     );
     let mut gone = Vec::from_iter(before.tagged.difference(&after.tagged));
+
     // A type with another name takes its fields along.
     gone.retain(|old| {
-        let same = newly_masked.iter().position(|new| simple_name(new) == simple_name(old));
-        same.map(|at| newly_masked.remove(at)).is_none()
+        let Some(index) = newly_masked.iter().position(|new| simple_name(new) == simple_name(old))
+        else {
+            return true;
+        };
+        newly_masked.remove(index);
+        false
     });
+
     let added = Vec::from_iter(after.clear.difference(&before.clear));
     for old in &gone {
         if let Some(new) = added.iter().find(|new| simple_name(new) == simple_name(old)) {
@@ -36,15 +47,19 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
             ));
         }
     }
-    let known = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
-    let added = Vec::from_iter(added.into_iter().filter(|new| !known.contains(&simple_name(new))));
-    (is_latest && gone.len() > newly_masked.len() && !added.is_empty()).then(|| {
-        format!(
-            "it drops the masked {}, and adds {} in clear. If that is the same data, tag it; otherwise make these changes in two versions",
-            list(gone),
-            list(added)
-        )
-    })
+
+    let clear_before = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
+    let added =
+        Vec::from_iter(added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))));
+    let may_be_renamed = gone.len() > newly_masked.len() && !added.is_empty();
+    if !is_latest || !may_be_renamed {
+        return None;
+    }
+    Some(format!(
+        "it drops the masked {}, and adds {} in clear. If that is the same data, tag it; otherwise make these changes in two versions",
+        list(gone),
+        list(added)
+    ))
 }
 
 /// The reason why the stored records of a version lose fields that they kept when it was the latest.

@@ -49,14 +49,14 @@ pub(super) fn number(object: &Object, name: &str) -> Result<Option<i32>, Fault> 
 }
 
 pub(super) fn flag(object: &Object, name: &str) -> Result<Option<bool>, Fault> {
-    let read = |value: &Value| value.as_bool().or_else(|| value.as_str()?.parse().ok());
-    let read = |value| read(value).ok_or_else(|| wrong(name, "true or false"));
-    field(object, name).map(read).transpose()
+    let Some(value) = field(object, name) else { return Ok(None) };
+    let flag = value.as_bool().or_else(|| value.as_str()?.parse().ok());
+    flag.map(Some).ok_or_else(|| wrong(name, "true or false"))
 }
 
 pub(super) fn object<'a>(object: &'a Object, name: &str) -> Result<Option<&'a Object>, Fault> {
-    let read = |value: &'a Value| value.as_object().ok_or_else(|| wrong(name, "an object"));
-    field(object, name).map(read).transpose()
+    let Some(value) = field(object, name) else { return Ok(None) };
+    value.as_object().map(Some).ok_or_else(|| wrong(name, "an object"))
 }
 
 fn list<'a>(object: &'a Object, name: &str) -> Result<&'a [Value], Fault> {
@@ -68,8 +68,10 @@ fn list<'a>(object: &'a Object, name: &str) -> Result<&'a [Value], Fault> {
 }
 
 pub(super) fn objects<'a>(object: &'a Object, name: &str) -> Result<Vec<&'a Object>, Fault> {
-    let read = |value: &'a Value| value.as_object().ok_or_else(|| wrong(name, "a list of objects"));
-    list(object, name)?.iter().map(read).collect()
+    list(object, name)?
+        .iter()
+        .map(|value| value.as_object().ok_or_else(|| wrong(name, "a list of objects")))
+        .collect()
 }
 
 pub(super) fn text_set(object: &Object, name: &str) -> Result<BTreeSet<String>, Fault> {
@@ -92,13 +94,13 @@ pub(super) fn put(object: &mut Object, name: &str, value: Value) {
 
 /// The approximate memory of an object's content, in bytes. Many small parts take far more than their text.
 pub(super) fn weight(object: &Object) -> usize {
-    256 + object.iter().map(|(name, value)| name.len() + weight_of(value)).sum::<usize>()
+    256 + object.iter().map(|(name, value)| name.len() + value_weight(value)).sum::<usize>()
 }
 
-fn weight_of(value: &Value) -> usize {
+fn value_weight(value: &Value) -> usize {
     96 + match value {
         Value::String(text) => text.len(),
-        Value::Array(values) => 256 + values.iter().map(weight_of).sum::<usize>(),
+        Value::Array(values) => 256 + values.iter().map(value_weight).sum::<usize>(),
         Value::Object(object) => weight(object),
         _ => 0,
     }

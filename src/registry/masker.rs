@@ -1,6 +1,8 @@
 //! Masks the values of one topic for one reader, and finds the keys that this reader may not see.
 //!
-//! A value passes only if all schemas that it may name, and that it fits, agree on its masked form.
+//! A schema id can be ambiguous: several contexts may use the number, and a record may have an id
+//! both in a header and in front of its data. So a value is served only if all schemas that it may
+//! name, and that it fits, agree on its masked form. Otherwise it is emptied.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -17,7 +19,7 @@ use vltava_schemas::framing::{Frame, SchemaId, write_prefix};
 use vltava_schemas::masking::{Approval, Plan, Pseudonyms, Scratch};
 
 /// How many schemas a masker remembers, of keys and of values.
-const KNOWN_MAX: usize = 64;
+const CACHED_MAX: usize = 64;
 /// How many schemas may have been registered since a state was read.
 const NEW_IDS_MAX: i32 = 1_000;
 /// The lengths of the times that Kafka Streams appends to the keys of windows; 0 for other keys.
@@ -63,8 +65,10 @@ pub enum Masked {
     Withheld,
 }
 
-/// The meanings of the first bytes of some data, or of a header.
+/// The schemas that one schema id may stand for, as the plans that mask their data.
 struct Meaning {
+    /// The first bytes of the data, or of the header, that select this meaning: the id, and for
+    /// Protobuf perhaps the message indexes.
     prefix: Vec<u8>,
     /// The plans under the topic's subjects.
     own: Plans,
@@ -74,21 +78,25 @@ struct Meaning {
     foreign: Option<OnceCell<Vec<Arc<Plan>>>>,
 }
 
-/// The meanings that were met among the keys, or among the values.
-struct Known<'a> {
+/// Caches the meanings of the ids that were met among the keys, or among the values.
+struct MeaningCache<'a> {
     side: Side<'a>,
-    all: Vec<Rc<Meaning>>,
+    meanings: Vec<Rc<Meaning>>,
 }
 
-impl Known<'_> {
+impl MeaningCache<'_> {
+    /// Returns the index in `meanings` for `frame`, and adds an entry if there is none. `bytes` are
+    /// the header or the data that the frame was read from.
     #[inline]
     fn position(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
-        match self.all.iter().position(|it| bytes.starts_with(&it.prefix)) {
-            Some(at) => at,
+        match self.meanings.iter().position(|meaning| bytes.starts_with(&meaning.prefix)) {
+            Some(index) => index,
             None => self.learn(frame, bytes),
         }
     }
 
+    /// Looks up the id of `frame` under the topic's subjects, caches the result, and returns its
+    /// index. An id that these subjects lack is cached too, with the reason.
     fn learn(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
         let side = self.side;
         let meaning = match side.version(frame) {
@@ -102,12 +110,14 @@ impl Known<'_> {
                 let mut prefix = bytes[..id_length(frame)].to_vec();
                 // The same id may be right for other messages of Protobuf.
                 if side.strategy() != Strategy::Topic
-                    && side.holders(frame).iter().any(|it| it.content.kind == "PROTOBUF")
+                    && side.holders(frame).iter().any(|holder| holder.content.kind == "PROTOBUF")
                 {
-                    let indexes = frame.payload(Format::Protobuf).map_or(vec![-1], |it| it.0);
+                    let indexes =
+                        frame.payload(Format::Protobuf).map_or(vec![-1], |(indexes, _)| indexes);
                     prefix.clear();
                     write_prefix(frame.id, Format::Protobuf, &indexes, &mut prefix);
                 }
+
                 let unusable = if is_missed && side.awaits(frame) {
                     Unusable::NotYet
                 } else {
@@ -121,55 +131,63 @@ impl Known<'_> {
                 }
             }
         };
-        if self.all.len() == KNOWN_MAX {
-            self.all.clear();
+
+        if self.meanings.len() == CACHED_MAX {
+            self.meanings.clear();
         }
-        self.all.push(Rc::new(meaning));
-        self.all.len() - 1
+        self.meanings.push(Rc::new(meaning));
+        self.meanings.len() - 1
     }
 
     fn get(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> Rc<Meaning> {
-        let at = self.position(frame, bytes);
-        self.all[at].clone()
+        let index = self.position(frame, bytes);
+        self.meanings[index].clone()
     }
 }
 
 impl Meaning {
-    /// The plans under any subject.
+    /// Returns the plans of the topic's own subjects, or else those of the other subjects with this
+    /// id.
     fn plans(&self, side: Side<'_>, frame: &Frame<'_>) -> &[Arc<Plan>] {
         let Some(foreign) = &self.foreign else { return self.own.as_deref().unwrap_or_default() };
         foreign.get_or_init(|| {
             // Thousands of subjects may share a schema: the topic's own count, and one of each context.
             let mut contexts = BTreeSet::new();
             let side = Side { origin: None, ..side };
-            let values = Side { is_key: false, ..side }.own_subject();
-            let holders = side
-                .holders(frame)
-                .iter()
-                .filter(|it| it.context() != names::TAGS)
-                .filter(|it| contexts.insert(it.context()) || *it.subject == values);
-            holders.flat_map(|it| side.plans(frame.id, it).unwrap_or_default()).collect()
+            let value_subject = Side { is_key: false, ..side }.own_subject();
+            let holders =
+                side.holders(frame).iter().filter(|holder| holder.context() != names::TAGS).filter(
+                    |holder| contexts.insert(holder.context()) || *holder.subject == value_subject,
+                );
+            holders.flat_map(|holder| side.plans(frame.id, holder).unwrap_or_default()).collect()
         })
     }
 }
 
-/// Runs plans whose results are only looked at.
+/// The working memory for running plans. Its methods run a plan on trial: they only inspect the
+/// result, and serve nothing.
 #[derive(Default)]
-struct Trial {
+struct PlanRunner {
     scratch: Scratch,
     out: Vec<u8>,
 }
 
-impl Trial {
-    /// Whether the type of the data has a hidden field. None if they do not fit the plan.
+impl PlanRunner {
+    /// Returns whether the type of the data has a hidden field, or `None` if the data do not fit
+    /// the plan. The masked data are left in `out`.
     fn has_hidden(&mut self, plan: &Plan, frame: &Frame<'_>, data: &[u8]) -> Option<bool> {
         self.out.clear();
-        plan.mask(frame, data, &mut self.scratch, &mut self.out).ok().map(|it| it.has_hidden)
+        plan.mask(frame, data, &mut self.scratch, &mut self.out)
+            .ok()
+            .map(|outcome| outcome.has_hidden)
     }
 
-    /// Whether a key fits a plan with a hidden field, with or without a window. None if it fits no plan. Unless it
-    /// `is_certain` to have a schema, 8 bytes are a number.
-    fn key(
+    /// Returns whether a key fits a plan that has a hidden field, or `None` if it fits no plan. The
+    /// key is tried as it is, and without each length of window that Kafka Streams may have
+    /// appended.
+    ///
+    /// Unless the key `is_certain` to have a schema, 8 bytes are taken for a number.
+    fn key_has_hidden(
         &mut self,
         plans: &[Arc<Plan>],
         header: Option<&[u8]>,
@@ -180,25 +198,27 @@ impl Trial {
             .iter()
             .filter_map(|bytes| data.get(..data.len().checked_sub(*bytes)?))
             .filter(|key| is_certain || key.len() != 8);
-        let fits = |plan: &Arc<Plan>| {
-            keys.clone().find_map(|key| self.has_hidden(plan, &frame(header, key)?, key))
-        };
-        plans.iter().filter_map(fits).max()
+        plans
+            .iter()
+            .filter_map(|plan| {
+                keys.clone().find_map(|key| self.has_hidden(plan, &frame(header, key)?, key))
+            })
+            .max()
     }
 
     /// Whether the data fit a plan that hides a field, and that would not serve them as `served`.
-    fn objects(&mut self, plan: &Plan, frame: &Frame<'_>, data: &[u8], served: &[u8]) -> bool {
+    fn conflicts(&mut self, plan: &Plan, frame: &Frame<'_>, data: &[u8], served: &[u8]) -> bool {
         self.has_hidden(plan, frame, data) == Some(true) && self.out != served
     }
 }
 
 /// Masks the records of one read. The first record with a schema may have to parse it, which can take long.
 pub struct Masker<'a> {
-    values: Known<'a>,
-    keys: Known<'a>,
+    values: MeaningCache<'a>,
+    keys: MeaningCache<'a>,
     /// Whether the topic's own subject for keys has a hidden field, once that was needed.
     is_key_subject_tagged: Option<bool>,
-    trial: Trial,
+    runner: PlanRunner,
     has_missed: bool,
     problem: Option<String>,
     doubt: Option<String>,
@@ -207,18 +227,18 @@ pub struct Masker<'a> {
 impl Masks {
     /// A masker by the schemas in `state`, which must have the whole topic of the registry.
     pub fn masker<'a>(&'a self, state: &'a State, topic: MaskedTopic<'a>) -> Masker<'a> {
-        let known = |is_key| Known {
+        let new_cache = |is_key| MeaningCache {
             side: Side { masks: self, state, topic, is_key, origin: None },
-            all: Vec::new(),
+            meanings: Vec::new(),
         };
-        let mut trial = Trial::default();
-        let pseudonyms = topic.details.iter().flat_map(|it| &it.pseudonyms);
-        trial.scratch.pseudonyms.extend(pseudonyms.map(|(_, key)| Pseudonyms::new(key)));
+        let mut runner = PlanRunner::default();
+        let pseudonyms = topic.details.iter().flat_map(|details| &details.pseudonyms);
+        runner.scratch.pseudonyms.extend(pseudonyms.map(|(_, key)| Pseudonyms::new(key)));
         Masker {
-            values: known(false),
-            keys: known(true),
+            values: new_cache(false),
+            keys: new_cache(true),
             is_key_subject_tagged: None,
-            trial,
+            runner,
             has_missed: false,
             problem: None,
             doubt: None,
@@ -229,41 +249,46 @@ impl Masks {
 impl<'a> Masker<'a> {
     /// Says where the next records come from; none if they were produced in this cluster.
     pub fn set_origin(&mut self, origin: Option<Origin<'a>>) {
-        for known in [&mut self.keys, &mut self.values] {
-            if std::mem::replace(&mut known.side.origin, origin) != origin {
-                known.all.clear();
+        for cache in [&mut self.keys, &mut self.values] {
+            if std::mem::replace(&mut cache.side.origin, origin) != origin {
+                cache.meanings.clear();
             }
         }
     }
 
-    /// Masks a value that is not null. `header` is the value of the record's last header with its schema id.
+    /// Masks a value that is not null, and appends the result to `out` if it differs. `header` is
+    /// the value of the record's last header with its schema id.
     pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
         let Some(frame) = frame(header, data) else { return self.empty("it names no schema") };
-        let at = self.values.position(&frame, header.unwrap_or(data));
-        let mut plans = match &self.values.all[at].own {
+        let index = self.values.position(&frame, header.unwrap_or(data));
+        let mut plans = match &self.values.meanings[index].own {
             Ok(plans) => plans.as_slice(),
             Err(unusable) => {
-                self.has_missed |= self.values.all[at].is_missed;
+                self.has_missed |= self.values.meanings[index].is_missed;
                 return match unusable.clone() {
                     Unusable::Never(why) => self.empty(&why),
                     Unusable::NotYet(why) => self.withhold(why),
                 };
             }
         };
+
+        // Mask by the first plan that the data fit. `plans` keeps those that were not tried.
         let start = out.len();
         let mut result = Err(AMBIGUOUS);
         while let (Err(_), [plan, others @ ..]) = (result, plans) {
-            result = plan.mask(&frame, data, &mut self.trial.scratch, out);
+            result = plan.mask(&frame, data, &mut self.runner.scratch, out);
             plans = others;
         }
         let is_changed = match result {
             Ok(outcome) => outcome.is_changed,
             Err(why) => return self.empty(why),
         };
+
+        // The other plans that the data fit must agree, and so must an id in front of the data.
         if header.is_some() || !plans.is_empty() {
             let served = if is_changed { &out[start..] } else { data };
-            if plans.iter().any(|plan| self.trial.objects(plan, &frame, data, served))
-                || (header.is_some() && self.prefix_objects(data, served))
+            if plans.iter().any(|plan| self.runner.conflicts(plan, &frame, data, served))
+                || (header.is_some() && self.prefix_conflicts(data, served))
             {
                 out.truncate(start);
                 return self.empty(AMBIGUOUS);
@@ -272,21 +297,26 @@ impl<'a> Masker<'a> {
         if is_changed { Masked::Changed } else { Masked::Same }
     }
 
-    /// Whether a value with a header is also a whole record with an id in front. The header may have been copied from
-    /// another record, and a prefix that is read as fields would move hidden bytes into others.
-    fn prefix_objects(&mut self, data: &[u8], served: &[u8]) -> bool {
+    /// Returns whether a value with a header also reads as a whole record with an id in front,
+    /// whose mask would differ from `served`. The header may have been copied from another record,
+    /// and a prefix that is read as fields would move hidden bytes into other fields.
+    fn prefix_conflicts(&mut self, data: &[u8], served: &[u8]) -> bool {
         let side = self.values.side;
-        frame(None, data).filter(|it| !side.holders(it).is_empty()).is_some_and(|frame| {
-            let meaning = self.values.get(&frame, data);
-            meaning
-                .plans(side, &frame)
-                .iter()
-                .any(|plan| self.trial.objects(plan, &frame, data, served))
-        })
+        let Some(frame) = frame(None, data) else { return false };
+        if side.holders(&frame).is_empty() {
+            return false;
+        }
+
+        let meaning = self.values.get(&frame, data);
+        meaning
+            .plans(side, &frame)
+            .iter()
+            .any(|plan| self.runner.conflicts(plan, &frame, data, served))
     }
 
-    /// Whether an `earlier` header with a schema id forbids to serve a value as the `last` one has masked it. An
-    /// application that forwards headers may add the old ones before or after its serializer's.
+    /// Returns whether an `earlier` header with a schema id would mask `data` differently from
+    /// `served`, the result for the `last` header. The value must then be emptied. An application
+    /// that forwards headers may add the old ones before or after its serializer's.
     pub fn header_objects(
         &mut self,
         earlier: &[u8],
@@ -294,21 +324,26 @@ impl<'a> Masker<'a> {
         data: &[u8],
         served: &[u8],
     ) -> bool {
-        let Some(first) = frame(Some(earlier), data).filter(|_| earlier != last) else {
+        let Some(first) = frame(Some(earlier), data) else { return false };
+        if earlier == last {
             return false;
-        };
-        let indexes = |it: Frame<'_>| it.payload(Format::Protobuf).ok().map(|it| it.0);
+        }
+
+        // Plans of the other formats cover all versions of their family, so they differ only by the
+        // message.
+        let indexes =
+            |frame: Frame<'_>| frame.payload(Format::Protobuf).ok().map(|(indexes, _)| indexes);
         let may_differ = |plan: &&Arc<Plan>| {
             plan.format() == Format::Avro
                 || indexes(first) != frame(Some(last), data).and_then(indexes)
         };
         let meaning = self.values.get(&first, earlier);
         let mut plans = meaning.own.iter().flatten().filter(may_differ);
-        let objects = plans.any(|plan| self.trial.objects(plan, &first, data, served));
-        if objects {
+        let conflicts = plans.any(|plan| self.runner.conflicts(plan, &first, data, served));
+        if conflicts {
             self.empty(AMBIGUOUS);
         }
-        objects
+        conflicts
     }
 
     fn empty(&mut self, why: &str) -> Masked {
@@ -321,11 +356,16 @@ impl<'a> Masker<'a> {
         Masked::Withheld
     }
 
-    /// Whether the reader may not see a key that is not null; with a [doubt](Self::doubt), not yet. `header` is the
+    /// Returns whether a key that is not null must be hidden from the reader. If that sets
+    /// [`Self::doubt`], the key cannot be judged yet, and the reader must wait. `header` is the
     /// value of the last header with the schema id of the key.
+    ///
+    /// A key without a usable schema id is hidden if the topic's subject for keys has a hidden
+    /// field.
     pub fn key_is_hidden(&mut self, header: Option<&[u8]>, data: &[u8]) -> bool {
         let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
         let side = self.keys.side;
+
         // Many keys are numbers or hashes, and some of these begin like a schema id.
         let is_expected = || header.is_some() || side.has_own_subject();
         if side.holders(&frame).is_empty() {
@@ -336,71 +376,84 @@ impl<'a> Masker<'a> {
             }
             self.has_missed = true;
         }
+
         let meaning = self.keys.get(&frame, header.unwrap_or(data));
         // A wait for the sync always ends, so a mere likeness is reason enough.
-        let is_syncing = side.origin.is_some_and(|it| it.progress == Progress::Syncing);
+        let is_syncing = side.origin.is_some_and(|origin| origin.progress == Progress::Syncing);
+        let is_own_id = meaning.foreign.is_none();
         if let Err(Unusable::NotYet(why)) = &meaning.own
-            && (meaning.foreign.is_none()
-                || (side.holders(&frame).is_empty() && (is_syncing || is_expected())))
+            && (is_own_id || (side.holders(&frame).is_empty() && (is_syncing || is_expected())))
         {
             self.withhold(why.clone());
             return true;
         }
-        if meaning.foreign.is_some() && self.is_key_subject_tagged() {
+        if !is_own_id && self.is_key_subject_tagged() {
             return true;
         }
-        let is_certain = meaning.foreign.is_none() || header.is_some();
-        let may_hide = || {
-            is_certain
-                && side.holders(&frame).iter().any(|it| side.family(&[it]).may_hide(side.state))
-        };
-        self.trial
-            .key(meaning.plans(side, &frame), header, data, is_certain)
-            .unwrap_or_else(may_hide)
-            || (header.is_some() && self.key_prefix_hides(data))
+
+        // A key that certainly has a schema, but fits no plan, is hidden if that schema may hide
+        // anything.
+        let is_certain = is_own_id || header.is_some();
+        let has_hidden = self
+            .runner
+            .key_has_hidden(meaning.plans(side, &frame), header, data, is_certain)
+            .unwrap_or_else(|| {
+                is_certain
+                    && side
+                        .holders(&frame)
+                        .iter()
+                        .any(|holder| side.family(&[holder]).may_hide(side.state))
+            });
+        has_hidden || (header.is_some() && self.key_prefix_hides(data))
     }
 
     /// The pseudonyms of the tag with this index in [`Details::pseudonyms`].
     pub fn pseudonyms(&mut self, tag: usize) -> &mut Pseudonyms {
-        &mut self.trial.scratch.pseudonyms[tag]
+        &mut self.runner.scratch.pseudonyms[tag]
     }
 
-    /// Appends a key with the pseudonyms of its tagged fields. False if it has no certain schema, or would lose a
-    /// field: compaction would then take different keys for one.
+    /// Appends a key to `out`, with pseudonyms for its tagged fields. Returns false if the key has
+    /// no certain schema, or would lose a field: compaction would then take different keys for the
+    /// same.
     pub fn key(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> bool {
-        let frame = frame(header, data).filter(|_| self.keys.side.topic.details.is_some());
-        let Some(frame) = frame.filter(|_| header.is_none() || !self.key_prefix_hides(data)) else {
+        let Some(frame) = frame(header, data) else { return false };
+        if self.keys.side.topic.details.is_none() {
             return false;
-        };
+        }
+        if header.is_some() && self.key_prefix_hides(data) {
+            return false;
+        }
+
         let meaning = self.keys.get(&frame, header.unwrap_or(data));
         self.has_missed |= meaning.is_missed;
-        match meaning.own.as_deref() {
-            Ok([plan]) => {
-                plan.mask(&frame, data, &mut self.trial.scratch, out).is_ok_and(|outcome| {
-                    out.extend(if outcome.is_changed { &[] } else { data });
-                    !outcome.has_lost
-                })
-            }
-            _ => false,
+        let Ok([plan]) = meaning.own.as_deref() else { return false };
+        let Ok(outcome) = plan.mask(&frame, data, &mut self.runner.scratch, out) else {
+            return false;
+        };
+        if !outcome.is_changed {
+            out.extend(data);
         }
+        !outcome.has_lost
     }
 
     /// Whether a key fits the schema of an earlier header, under the topic's subjects, and that has a hidden field.
     pub fn earlier_key_is_hidden(&mut self, header: &[u8], data: &[u8]) -> bool {
-        frame(Some(header), data).is_some_and(|frame| {
-            let meaning = self.keys.get(&frame, header);
-            self.trial.key(meaning.own.as_deref().unwrap_or_default(), Some(header), data, true)
-                == Some(true)
-        })
+        let Some(frame) = frame(Some(header), data) else { return false };
+        let meaning = self.keys.get(&frame, header);
+        let plans = meaning.own.as_deref().unwrap_or_default();
+        self.runner.key_has_hidden(plans, Some(header), data, true) == Some(true)
     }
 
     /// Whether a key with a header is also a whole key with a hidden field and an id in front.
     fn key_prefix_hides(&mut self, data: &[u8]) -> bool {
         let side = self.keys.side;
-        frame(None, data).filter(|it| !side.holders(it).is_empty()).is_some_and(|frame| {
-            self.trial.key(self.keys.get(&frame, data).plans(side, &frame), None, data, false)
-                == Some(true)
-        })
+        let Some(frame) = frame(None, data) else { return false };
+        if side.holders(&frame).is_empty() {
+            return false;
+        }
+
+        let meaning = self.keys.get(&frame, data);
+        self.runner.key_has_hidden(meaning.plans(side, &frame), None, data, false) == Some(true)
     }
 
     fn is_key_subject_tagged(&mut self) -> bool {
@@ -424,6 +477,7 @@ impl<'a> Masker<'a> {
     }
 }
 
+/// The length of a frame's magic byte and schema id, in bytes.
 const fn id_length(frame: &Frame<'_>) -> usize {
     match frame.id {
         SchemaId::Id(_) => 5,
@@ -436,5 +490,5 @@ const fn id_length(frame: &Frame<'_>) -> usize {
 fn frame<'a>(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Frame<'a>> {
     let bytes = header.unwrap_or(data);
     let has_id = matches!((bytes.first(), bytes.len()), (Some(0), 5..) | (Some(1), 17..));
-    has_id.then(|| Frame::read(header, data).ok()).flatten()
+    if has_id { Frame::read(header, data).ok() } else { None }
 }

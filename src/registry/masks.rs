@@ -1,11 +1,12 @@
-//! Gathers the versions whose tags count for a record, and keeps the plans that are compiled from them.
+//! Gathers the versions whose tags apply to a record, and caches the plans compiled from them.
 //!
-//! The versions are all those of the record's subjects and of the subjects that these reference, with the softly
-//! deleted ones. A plan is used only while each of these subjects is unchanged.
+//! These versions are called a family: all versions of the record's subjects and of the subjects
+//! that these reference, including the soft-deleted ones. A plan is used only while each of these
+//! subjects is unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::content::Version;
 use crate::parsing::stored_references;
@@ -21,8 +22,19 @@ const BYTES_MAX: usize = 128 << 20;
 /// The most versions whose tags count for one record.
 const VERSIONS_MAX: usize = 20_000;
 
-/// The subjects of a record, and the hidden tags, both sorted; the tags with pseudonyms, and the listed fields.
-type Key = (Vec<String>, Vec<String>, (Vec<String>, Approval));
+/// Everything that a family's plans depend on, besides the registry's state.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// The subjects of a record, sorted.
+    subjects: Vec<String>,
+    /// The hidden tags, sorted and in lower case.
+    hidden: Vec<String>,
+    /// The hidden tags whose fields become pseudonyms.
+    pseudonyms: Vec<String>,
+    approval: Approval,
+}
+
+/// A subject's list of versions as the state has it; `None` if there is no such subject.
 type Versions = Option<Arc<Vec<Arc<Version>>>>;
 
 /// A bounded cache of the plans for masking records. One serves a whole broker.
@@ -43,11 +55,13 @@ struct Cache {
 pub(super) struct Family {
     key: Key,
     subjects: BTreeMap<String, Versions>,
-    found: OnceLock<Result<Found, String>>,
+    /// The tags of all versions, which are parsed on first use.
+    analysis: OnceLock<Result<Analysis, String>>,
     bytes: AtomicUsize,
 }
 
-struct Found {
+/// The hidden fields of a family's versions.
+struct Analysis {
     tagging: Tagging,
     /// The versions that `tagging` has, in the order of subjects and numbers.
     versions: Vec<(Arc<Version>, LazyPlan)>,
@@ -66,59 +80,77 @@ pub enum Unusable {
 type LazyPlan = OnceLock<Result<Arc<Plan>, Unusable>>;
 
 impl Masks {
-    /// The family of `subjects`, as they are in `state`.
+    /// Returns the family of `subjects` as they are in `state`, from the cache unless one of its
+    /// subjects has changed.
     pub(super) fn family(
         &self,
         state: &State,
         subjects: BTreeSet<String>,
         hidden: &[String],
-        details: (Vec<String>, Approval),
+        pseudonyms: Vec<String>,
+        approval: Approval,
     ) -> Arc<Family> {
         let hidden: BTreeSet<_> = hidden.iter().map(|tag| tag.to_ascii_lowercase()).collect();
-        let key: Key = (subjects.into_iter().collect(), hidden.into_iter().collect(), details);
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().used(&key);
-        known.filter(|family| family.is_current(state)).unwrap_or_else(|| {
-            let family = Arc::new(Family::gather(state, key));
-            lock().insert(family.clone());
-            family
-        })
+        let key = Key {
+            subjects: subjects.into_iter().collect(),
+            hidden: hidden.into_iter().collect(),
+            pseudonyms,
+            approval,
+        };
+
+        let cached = self.lock().get(&key);
+        if let Some(family) = cached
+            && family.is_current(state)
+        {
+            return family;
+        }
+
+        let family = Arc::new(Family::gather(state, key));
+        self.lock().insert(family.clone());
+        family
     }
 
-    /// The result of [`relatives::of`], which searches the whole registry.
+    /// Caches the result of [`relatives::find`], which searches the whole registry.
     pub(super) fn relatives(
         &self,
         state: &State,
         subject: &str,
         prefix: &str,
     ) -> Arc<BTreeSet<String>> {
-        let lock = || {
-            let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if !Arc::ptr_eq(&cache.revision, &state.revision)
-                || cache.relatives.len() > FAMILIES_MAX
-            {
-                cache.revision = state.revision.clone();
-                cache.relatives = BTreeMap::new();
-            }
-            cache
-        };
         let key = [subject, prefix].map(str::to_owned);
-        let known = lock().relatives.get(&key).cloned();
-        known.unwrap_or_else(|| {
-            let found = Arc::new(relatives::of(state, subject, prefix));
-            lock().relatives.insert(key, found.clone());
-            found
-        })
+        let cached = self.lock_for_relatives(state).relatives.get(&key).cloned();
+        if let Some(relatives) = cached {
+            return relatives;
+        }
+
+        let relatives = Arc::new(relatives::find(state, subject, prefix));
+        self.lock_for_relatives(state).relatives.insert(key, relatives.clone());
+        relatives
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the cache, and drops its relatives if they are of another state or too many.
+    fn lock_for_relatives(&self, state: &State) -> MutexGuard<'_, Cache> {
+        let mut cache = self.lock();
+        if !Arc::ptr_eq(&cache.revision, &state.revision) || cache.relatives.len() > FAMILIES_MAX {
+            cache.revision = state.revision.clone();
+            cache.relatives = BTreeMap::new();
+        }
+        cache
     }
 
     /// Makes room after a family has grown.
     pub(super) fn trim(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).trim();
+        self.lock().trim();
     }
 }
 
 impl Cache {
-    fn used(&mut self, key: &Key) -> Option<Arc<Family>> {
+    /// Returns a cached family, and marks it as the most recently used.
+    fn get(&mut self, key: &Key) -> Option<Arc<Family>> {
         self.uses += 1;
         let (used, family) = self.families.get_mut(key)?;
         *used = self.uses;
@@ -145,12 +177,12 @@ impl Family {
     fn gather(state: &State, key: Key) -> Self {
         let mut subjects = BTreeMap::new();
         let mut bytes = 512;
-        for subject in state.with_references(key.0.clone()) {
+        for subject in state.with_references(key.subjects.clone()) {
             bytes += 128 + subject.len() + 64 * state.versions(&subject).len();
             let versions = state.version_list(&subject).cloned();
             subjects.insert(subject, versions);
         }
-        Self { key, subjects, found: OnceLock::new(), bytes: bytes.into() }
+        Self { key, subjects, analysis: OnceLock::new(), bytes: bytes.into() }
     }
 
     fn is_current(&self, state: &State) -> bool {
@@ -178,12 +210,13 @@ impl Family {
         if let Some(Some(list)) = subjects.get_mut(&*version.subject) {
             Arc::make_mut(list).retain(|other| other.number <= version.number);
         }
-        Self { key: self.key.clone(), subjects, found: OnceLock::new(), bytes: 0.into() }
+        Self { key: self.key.clone(), subjects, analysis: OnceLock::new(), bytes: 0.into() }
     }
 
-    /// The name of a subject in a [`Source`].
+    /// The name of a subject in a [`Source`]. The record's own subjects all get the empty name, so
+    /// that they count as versions of one subject.
     fn label<'a>(&self, subject: &'a str) -> &'a str {
-        if self.key.0.iter().any(|own| own == subject) { "" } else { subject }
+        if self.key.subjects.iter().any(|name| name == subject) { "" } else { subject }
     }
 
     fn source<'a>(&self, state: &'a State, version: &'a Version) -> Result<Source<'a>, String> {
@@ -191,39 +224,47 @@ impl Family {
         let format = Format::from_name(&content.kind).ok_or("its schema type is not known")?;
         let (references, subjects) =
             stored_references(Scope::whole(state), version).map_err(|fault| fault.message)?;
-        let reference_subjects = subjects.into_iter().map(|it| self.label(it)).collect();
+        let reference_subjects = subjects.into_iter().map(|subject| self.label(subject)).collect();
         let subject = self.label(&version.subject);
         Ok(Source { format, text: &content.text, subject, references, reference_subjects })
     }
 
-    fn find(&self, state: &State) -> Result<Found, String> {
-        let (_, hidden, (pseudonyms, approval)) = &self.key;
-        let Found { tagging, versions } = self.find_tags(state, Hidden(hidden))?;
+    /// Finds the hidden fields of all versions. For each tag with pseudonyms the search is repeated
+    /// without that tag, to tell which fields are hidden by it alone.
+    fn analyze(&self, state: &State) -> Result<Analysis, String> {
+        let Key { hidden, pseudonyms, approval, .. } = &self.key;
+        let Analysis { tagging, versions } = self.find_tags(state, Hidden(hidden))?;
         let without = pseudonyms.iter().map(|tag| {
-            let others =
-                Vec::from_iter(hidden.iter().filter(|it| !it.eq_ignore_ascii_case(tag)).cloned());
-            self.find_tags(state, Hidden(&others)).map(|found| found.tagging)
+            let others = Vec::from_iter(
+                hidden.iter().filter(|other| !other.eq_ignore_ascii_case(tag)).cloned(),
+            );
+            self.find_tags(state, Hidden(&others)).map(|analysis| analysis.tagging)
         });
         let tagging = tagging.refined(approval.clone(), without.collect::<Result<_, _>>()?);
         self.bytes.fetch_add(tagging.bytes(), Ordering::Relaxed);
-        Ok(Found { tagging, versions })
+        Ok(Analysis { tagging, versions })
     }
 
-    fn find_tags(&self, state: &State, hidden: Hidden<'_>) -> Result<Found, String> {
-        let all: Vec<_> = self.versions().collect();
-        if all.len() > VERSIONS_MAX {
+    /// Finds the fields with a `hidden` tag, by the schemas' texts and their metadata. A version
+    /// that cannot be parsed, as for a missing reference, is left out, unless its text may have
+    /// such a tag.
+    fn find_tags(&self, state: &State, hidden: Hidden<'_>) -> Result<Analysis, String> {
+        let members: Vec<_> = self.versions().collect();
+        if members.len() > VERSIONS_MAX {
             return Err(format!(
                 "its subject and references have more than {VERSIONS_MAX} versions"
             ));
         }
+
         let mut sources = Vec::new();
         let mut paths = Vec::new();
         let mut versions = Vec::new();
         let mut references = 0;
-        for version in all {
+        for version in members {
             let tags = version.content.metadata.iter().flat_map(|metadata| &metadata.tags);
             let tags = tags.filter(|(_, tags)| tags.iter().any(|tag| hidden.has(tag)));
             paths.extend(tags.map(|(path, _)| (self.label(&version.subject), path.as_str())));
+
             match self.source(state, version) {
                 Ok(source) => {
                     references += source.references.len();
@@ -242,25 +283,30 @@ impl Family {
                 return Err("the versions of its subject have too many references".to_owned());
             }
         }
+
         let tagging = Tagging::new(hidden, &sources, &paths)
             .map_err(|error| format!("the tags of its subject are unknown: {error}"))?;
-        Ok(Found { tagging, versions })
+        Ok(Analysis { tagging, versions })
     }
 
-    fn found(&self, state: &State) -> Result<&Found, String> {
-        self.found.get_or_init(|| self.find(state)).as_ref().map_err(String::clone)
+    fn analysis(&self, state: &State) -> Result<&Analysis, String> {
+        self.analysis.get_or_init(|| self.analyze(state)).as_ref().map_err(String::clone)
     }
 
     /// Whether any version has a hidden field, or may have one.
     pub(super) fn may_hide(&self, state: &State) -> bool {
-        self.found(state).ok().is_none_or(|found| found.tagging.hides_any_field())
+        self.analysis(state).ok().is_none_or(|analysis| analysis.tagging.hides_any_field())
     }
 
-    fn locate(&self, state: &State, version: &Version) -> Result<(&Found, usize), Unusable> {
-        let found = self.found(state).map_err(Unusable::NotYet)?;
+    /// Returns the family's analysis, and the index of `version` in it.
+    fn locate(&self, state: &State, version: &Version) -> Result<(&Analysis, usize), Unusable> {
+        let analysis = self.analysis(state).map_err(Unusable::NotYet)?;
         let wanted = (&version.subject, version.number);
-        match found.versions.binary_search_by(|(it, _)| (&it.subject, it.number).cmp(&wanted)) {
-            Ok(index) => Ok((found, index)),
+        match analysis
+            .versions
+            .binary_search_by(|(other, _)| (&other.subject, other.number).cmp(&wanted))
+        {
+            Ok(index) => Ok((analysis, index)),
             Err(_) if version.content.references.is_empty() => {
                 Err(Unusable::Never("its schema type is not known".to_owned()))
             }
@@ -270,7 +316,7 @@ impl Family {
 
     /// The plan for one of the family's versions.
     pub(super) fn plan(&self, state: &State, version: &Version) -> Result<Arc<Plan>, Unusable> {
-        let (Found { tagging, versions }, index) = self.locate(state, version)?;
+        let (Analysis { tagging, versions }, index) = self.locate(state, version)?;
         let compile = || {
             let plan = tagging
                 .plan(index, &self.source(state, version)?)
@@ -283,8 +329,8 @@ impl Family {
 
     /// The fields that the plan of a version hides.
     pub(super) fn list(&self, state: &State, version: &Version) -> Result<Listing, Unusable> {
-        let (found, index) = self.locate(state, version)?;
-        let listing = found.tagging.list(index, &*self.plan(state, version)?);
+        let (analysis, index) = self.locate(state, version)?;
+        let listing = analysis.tagging.list(index, &*self.plan(state, version)?);
         listing.map_err(|_| Unusable::Never("it has too many fields to list".to_owned()))
     }
 }

@@ -35,14 +35,14 @@ pub(super) fn within(context: &str, name: &str) -> String {
     let mut context = context;
     let mut bare = name;
     loop {
-        let (own, rest) = split(bare);
+        let (named_context, rest) = split(bare);
         if rest.len() == bare.len() {
             return join(context, bare);
         }
-        context = own;
+        context = named_context;
         bare = rest;
         // `:.::.a:b` must not get past a check as a name of the default context, and then be stored as `:.a:b`.
-        if own != DEFAULT {
+        if named_context != DEFAULT {
             return join(context, bare);
         }
     }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_name_has_one_spelling() {
-        for (context, name, spelled) in [
+        for (context, name, to_bytes) in [
             (".", "a:b", "a:b"),
             (".", ":.:a", "a"),
             (".", ":.", ""),
@@ -103,7 +103,7 @@ mod tests {
             (".x", ":.y:a", ":.y:a"),
             (".x", "", ":.x:"),
         ] {
-            assert_eq!(within(context, name), spelled, "{name} in {context}");
+            assert_eq!(within(context, name), to_bytes, "{name} in {context}");
         }
     }
 

@@ -20,9 +20,11 @@ const REFERENCED_BYTES_MAX: usize = 16 * TEXT_BYTES_MAX;
 /// The state of a walk that collects the texts of all schemas that a schema references.
 struct Search<'a> {
     scope: Scope<'a>,
+    /// Whether references to soft-deleted versions are followed.
     with_deleted: bool,
     /// The chain of references that leads to the current version.
     chain: Vec<&'a Version>,
+    /// The names of the references that were followed. Each is followed once.
     names: BTreeSet<&'a str>,
     /// The schemas found so far, each after the schemas that it references.
     found: Vec<vltava_schemas::Reference<'a>>,
@@ -32,6 +34,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
+    /// Adds the schemas that `content` references, depth first. `referrer` is its subject.
     fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
         for reference in &content.references {
             let subject = reference.subject_from(referrer);
@@ -43,8 +46,9 @@ impl<'a> Search<'a> {
                     "No schema reference found for subject \"{subject}\" and version {number}"
                 )));
             };
-            if self.chain.iter().any(|known| std::ptr::eq(*known, &**version)) {
-                let show = |one: &&Version| format!("{} version {}", one.subject, one.number);
+
+            if self.chain.iter().any(|ancestor| std::ptr::eq(*ancestor, &**version)) {
+                let show = |link: &&Version| format!("{} version {}", link.subject, link.number);
                 let chain: Vec<_> = self.chain.iter().chain([&&**version]).map(show).collect();
                 let chain = chain.join(" -> ");
                 return Err(Fault::invalid_schema(format!("its references form a cycle: {chain}")));
@@ -52,6 +56,7 @@ impl<'a> Search<'a> {
             if !self.names.insert(&reference.name) {
                 continue;
             }
+
             self.bytes += version.content.text.len();
             self.check_limits()?;
             self.chain.push(version);
@@ -79,12 +84,14 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Parses a schema of `subject`. A new one cannot refer to deleted versions.
+/// Parses a schema of `subject` with its references, and charges the work to the request's budget.
+/// A schema that `is_new` cannot refer to deleted versions.
 fn parse(
     scope: Scope<'_>,
     subject: &str,
     content: &Content,
-    (strictness, is_new): (Strictness, bool),
+    strictness: Strictness,
+    is_new: bool,
 ) -> Result<Schema, Fault> {
     let format = Format::from_name(&content.kind).ok_or_else(|| {
         Fault::new(
@@ -92,12 +99,12 @@ fn parse(
             format!("Invalid schema type {}: use AVRO, PROTOBUF or JSON", content.kind),
         )
     })?;
-    let found = references(scope, subject, content, is_new)?;
-    let texts = found.iter().map(|reference| reference.text).chain([&*content.text]);
+    let referenced = references(scope, subject, content, is_new)?;
+    let texts = referenced.iter().map(|reference| reference.text).chain([&*content.text]);
     let weight = texts.map(vltava_schemas::weight).sum();
     scope.check_weight(weight)?;
     scope.spend(weight)?;
-    Ok(Schema::parse(format, &content.text, &found, strictness)?)
+    Ok(Schema::parse(format, &content.text, &referenced, strictness)?)
 }
 
 /// Collects the texts of all schemas that a schema of `subject` references. The sender must be allowed to read them.
@@ -116,9 +123,15 @@ fn search<'a>(
     content: &'a Content,
     is_new: bool,
 ) -> Result<Search<'a>, Fault> {
-    let (chain, names, found, subjects) = Default::default();
-    let with_deleted = !is_new;
-    let mut search = Search { scope, with_deleted, chain, names, found, subjects, bytes: 0 };
+    let mut search = Search {
+        scope,
+        with_deleted: !is_new,
+        chain: Vec::new(),
+        names: BTreeSet::new(),
+        found: Vec::new(),
+        subjects: Vec::new(),
+        bytes: 0,
+    };
     search.visit(subject, content)?;
     Ok(search)
 }
@@ -133,15 +146,16 @@ pub(super) fn stored_references<'a>(
 }
 
 pub(super) fn parse_stored(scope: Scope<'_>, version: &Version) -> Result<Schema, Fault> {
-    parse(scope, &version.subject, &version.content, (Strictness::Lenient, false))
+    parse(scope, &version.subject, &version.content, Strictness::Lenient, false)
 }
 
 fn hash(text: &str) -> Hash {
     Md5::digest(text).into()
 }
 
-fn prints(scope: Scope<'_>, version: &Version) -> Option<TextHashes> {
-    kept(scope, &version.prints, || {
+/// Returns the hashes of a stored version's text, or `None` if it cannot be parsed.
+fn text_hashes(scope: Scope<'_>, version: &Version) -> Option<TextHashes> {
+    cached_in(scope, &version.text_hashes, || {
         let schema = parse_stored(scope.hidden(), version).ok()?;
         let canonical = hash(schema.canonical());
         let resolved = if schema.format() == Format::Avro && !version.content.references.is_empty()
@@ -154,23 +168,24 @@ fn prints(scope: Scope<'_>, version: &Version) -> Option<TextHashes> {
     })
 }
 
-fn descriptor_print(scope: Scope<'_>, version: &Version) -> Option<Hash> {
-    let print =
-        || Some(hash(&parse_stored(scope.hidden(), version).ok()?.normalized_descriptor()?));
-    kept(scope, &version.descriptor_print, print)
+fn descriptor_hash(scope: Scope<'_>, version: &Version) -> Option<Hash> {
+    cached_in(scope, &version.descriptor_hash, || {
+        Some(hash(&parse_stored(scope.hidden(), version).ok()?.normalized_descriptor()?))
+    })
 }
 
-/// The value cached in `place`, computed by `make` on first use. Not cached if the work budget ran out.
-fn kept<T: Copy>(
+/// Returns the value in `cell`, which `make` computes on first use. A failure is not cached if the
+/// work budget has run out, because a later request may succeed.
+fn cached_in<T: Copy>(
     scope: Scope<'_>,
-    place: &OnceLock<Option<T>>,
+    cell: &OnceLock<Option<T>>,
     make: impl FnOnce() -> Option<T>,
 ) -> Option<T> {
-    if place.get().is_some() || scope.is_cut_short() {
-        return *place.get()?;
+    if cell.get().is_some() || scope.is_cut_short() {
+        return *cell.get()?;
     }
     let made = make();
-    if made.is_none() && scope.is_cut_short() { None } else { *place.get_or_init(|| made) }
+    if made.is_none() && scope.is_cut_short() { None } else { *cell.get_or_init(|| made) }
 }
 
 /// The options for processing a schema that a request has sent.
@@ -191,11 +206,13 @@ pub(super) struct Draft {
 }
 
 impl Draft {
+    /// Parses a schema that was sent for `subject`, and puts its text into the canonical or the
+    /// normalized form.
     pub(super) fn new(
         scope: Scope<'_>,
         subject: &str,
         mut content: Content,
-        terms: ParseOptions,
+        options: ParseOptions,
     ) -> Result<Self, Fault> {
         if content.text.trim().is_empty() {
             return Err(Fault::new(42201, "Empty schema"));
@@ -205,20 +222,26 @@ impl Draft {
             let why = format!("it has {bytes} bytes, and must have fewer than {TEXT_BYTES_MAX}");
             return Err(Fault::too_large(why));
         }
-        let schema = parse(scope, subject, &content, (terms.strictness, terms.is_new))?;
+
+        let schema = parse(scope, subject, &content, options.strictness, options.is_new)?;
+
+        // Replace a reference to the latest version by that version's number.
         for reference in &mut content.references {
-            let meant =
-                scope.state.version(&reference.subject_from(subject), reference.version, true);
-            reference.version = meant.map_or(reference.version, |version| version.number);
+            if let Some(version) =
+                scope.state.version(&reference.subject_from(subject), reference.version, true)
+            {
+                reference.version = version.number;
+            }
         }
-        if terms.normalizes {
+
+        if options.normalizes {
             content.text = schema.normalized();
             content.references.sort();
             content.references.dedup();
         } else {
             content.text = schema.canonical().to_owned();
         }
-        let former_text = schema.former_text(terms.normalizes);
+        let former_text = schema.former_text(options.normalizes);
         Ok(Self { content, schema, former_text })
     }
 
@@ -237,24 +260,33 @@ impl Draft {
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
         let sent = &self.content;
-        let alike = || versions.iter().copied().filter(|version| self.has_contract_of(version));
-        let has_references = |version: &Version| version.content.references == sent.references;
-        let same = alike().find(|one| one.content.text == sent.text && has_references(one));
-        let former = || {
-            let text = self.former_text.as_ref()?;
-            alike().find(|one| one.content.text == *text && has_references(one))
+        let candidates =
+            || versions.iter().copied().filter(|version| self.has_same_contract(version));
+        let has_same_references = |version: &Version| version.content.references == sent.references;
+        let with_text = |text: &str| {
+            candidates()
+                .find(|version| version.content.text == text && has_same_references(version))
         };
-        let text = hash(&sent.text);
-        same.or_else(former).or_else(|| {
-            alike().find(|version| match has_references(version) {
-                true => prints(scope, version).is_some_and(|it| it.canonical == text),
-                false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
-                    // Check the rights too: a match would confirm a guess at references that the client may not read.
-                    prints(scope, version).is_some_and(|it| it.resolved == text)
-                        && references(scope, &version.subject, &version.content, false).is_ok()
-                }
-                false => false,
-            })
+        if let Some(version) =
+            with_text(&sent.text).or_else(|| with_text(self.former_text.as_ref()?))
+        {
+            return Some(version);
+        }
+
+        // Another registry may have formatted the stored text differently. An Avro schema may also
+        // be sent with its references inlined.
+        let text_hash = hash(&sent.text);
+        let may_be_inlined = sent.references.is_empty() && self.schema.format() == Format::Avro;
+        candidates().find(|version| {
+            if has_same_references(version) {
+                return text_hashes(scope, version)
+                    .is_some_and(|hashes| hashes.canonical == text_hash);
+            }
+            // Check the rights too: a match would confirm a guess at references that the client may
+            // not read.
+            may_be_inlined
+                && text_hashes(scope, version).is_some_and(|hashes| hashes.resolved == text_hash)
+                && references(scope, &version.subject, &version.content, false).is_ok()
         })
     }
 
@@ -266,27 +298,31 @@ impl Draft {
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
         let references: BTreeSet<_> = self.content.references.iter().collect();
-        let alike = || {
+        let candidates = || {
             versions.iter().copied().filter(|version| {
-                self.has_contract_of(version)
+                self.has_same_contract(version)
                     && version.content.references.iter().collect::<BTreeSet<_>>() == references
             })
         };
         let with_text = |text: String| {
             let text = hash(&text);
-            alike().find(|version| prints(scope, version).is_some_and(|it| it.normalized == text))
+            candidates().find(|version| {
+                text_hashes(scope, version).is_some_and(|hashes| hashes.normalized == text)
+            })
         };
-        let found = with_text(self.schema.normalized())
+
+        let matching = with_text(self.schema.normalized())
             .or_else(|| with_text(self.schema.former_text(true)?));
-        if found.is_some() || !self.schema.is_descriptor() {
-            return found;
+        if matching.is_some() || !self.schema.is_descriptor() {
+            return matching;
         }
-        let print = hash(&self.schema.normalized_descriptor()?);
-        alike().find(|version| descriptor_print(scope, version) == Some(print))
+
+        let sent_hash = hash(&self.schema.normalized_descriptor()?);
+        candidates().find(|version| descriptor_hash(scope, version) == Some(sent_hash))
     }
 
     /// Whether schema type, rules and metadata equal those of `version`. One side may lack the version-number property.
-    fn has_contract_of(&self, version: &Version) -> bool {
+    fn has_same_contract(&self, version: &Version) -> bool {
         let sent = &self.content;
         let stored = &*version.content;
         let unnumbered = |content: &Content| {

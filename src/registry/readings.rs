@@ -16,7 +16,7 @@ use crate::sources::Comparison;
 use crate::state::State;
 use crate::validator::{Strategy, Validator};
 use vltava_schemas::framing::{Frame, SchemaId};
-use vltava_schemas::masking::Plan;
+use vltava_schemas::masking::{Approval, Plan};
 
 /// An unknown id that is no further above the highest one is taken for a schema that is still to be imported.
 const NEXT_IDS_MAX: i32 = 100;
@@ -46,7 +46,7 @@ pub enum Progress {
 /// The plans for all meanings of an id. The first is that of the topic's own subject.
 pub(super) type Plans = Result<Vec<Arc<Plan>>, Unusable>;
 
-/// The keys or the values of a topic.
+/// The keys or the values of a topic, with all that is needed to find the schemas of their ids.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'a> {
     pub(super) masks: &'a Masks,
@@ -68,14 +68,15 @@ impl<'a> Side<'a> {
         if self.is_key { self.topic.key_strategy } else { self.topic.value_strategy }
     }
 
-    /// The context in which the ids of the records count, unless an alias says otherwise.
+    /// The context in which the records' ids are looked up, unless an alias says otherwise.
     pub(super) fn context(&self) -> &'a str {
         self.origin
             .map(|origin| origin.cluster)
-            .filter(|it| it.starts_with('.'))
+            .filter(|cluster| cluster.starts_with('.'))
             .unwrap_or(names::DEFAULT)
     }
 
+    /// The subject of this side by the topic name strategy: `TOPIC-key` or `TOPIC-value`.
     pub(super) fn own_subject(&self) -> String {
         format!("{}-{}", self.topic.name, self.name())
     }
@@ -93,6 +94,7 @@ impl<'a> Side<'a> {
         }
     }
 
+    /// The versions that have the id or the guid of `frame`, in any subject and context.
     pub(super) fn holders(&self, frame: &Frame<'_>) -> &'a [Arc<Version>] {
         match frame.id {
             SchemaId::Id(id) => self.state.with_id(id),
@@ -100,7 +102,8 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// The version that a frame names under its subject, with the first bytes, which decide that.
+    /// Returns the version that a frame names under the topic's subjects, and the first bytes of
+    /// the frame that select this version.
     pub(super) fn version(
         &self,
         frame: &Frame<'_>,
@@ -108,17 +111,18 @@ impl<'a> Side<'a> {
         let mut validator =
             Validator::new(self.state, self.topic.name, self.is_key, self.strategy());
         validator.context = self.context();
-        let mut found = validator.check_frame(frame, self.name());
+        let mut checked = validator.check_frame(frame, self.name());
         if !validator.unparsed.is_empty() {
             validator.unparsed.parse(self.state);
-            found = validator.check_frame(frame, self.name());
+            checked = validator.check_frame(frame, self.name());
         }
-        found.map_err(|why| (why, validator.has_missed))
+        checked.map_err(|why| (why, validator.has_missed))
     }
 
-    /// `version`, and those that its id means to a producer of this topic who uses another context.
+    /// Returns `version`, followed by the versions that its id would mean to a producer of this
+    /// topic who uses another context.
     pub(super) fn meanings(&self, version: &'a Version) -> Vec<&'a Version> {
-        let own = self.own_subject();
+        let own_subject = self.own_subject();
         let prefix = self.prefix();
         let is_rival = |other: &&Version| {
             let (context, bare) = names::split(&other.subject);
@@ -127,23 +131,26 @@ impl<'a> Side<'a> {
                     names_record(bare, prefix) && self.family(&[other]).may_hide(self.state)
                 }
                 None => {
-                    bare == own
-                        || *other.subject == self.state.unaliased(names::join(context, &own))
+                    bare == own_subject
+                        || *other.subject
+                            == self.state.unaliased(names::join(context, &own_subject))
                 }
             };
             ![version.context(), names::TAGS].contains(&context)
                 && context.starts_with(self.context())
                 && (bare == names::split(&version.subject).1 || is_of_topic())
         };
+
         let others = self.state.with_id(version.id).iter().map(|other| &**other);
         [version].into_iter().chain(others.filter(is_rival)).collect()
     }
 
-    /// The family of some versions. The topic's own subject always belongs to it, so that no alias and no other
-    /// strategy lifts its tags.
+    /// Returns the family of `versions`: their subjects, the relatives of these, and their
+    /// namesakes in the contexts for tags. The topic's own subject always belongs to it, so that no
+    /// alias and no other strategy lifts its tags.
     pub(super) fn family(&self, versions: &[&Version]) -> Arc<Family> {
-        let own = self.own_subject();
-        let mut subjects = BTreeSet::from([self.state.unaliased(own.clone()), own]);
+        let own_subject = self.own_subject();
+        let mut subjects = BTreeSet::from([self.state.unaliased(own_subject.clone()), own_subject]);
         for version in versions {
             subjects.insert(version.subject.to_string());
             if let Some(prefix) = self.prefix() {
@@ -152,31 +159,37 @@ impl<'a> Side<'a> {
                 );
             }
         }
-        let of_source = format!("{}{}", self.context(), names::TAGS);
+
+        let source_tags = format!("{}{}", self.context(), names::TAGS);
         let added: Vec<_> = subjects
             .iter()
-            .flat_map(|it| {
-                [names::TAGS, &of_source].map(|tags| names::join(tags, names::split(it).1))
+            .flat_map(|subject| {
+                [names::TAGS, &source_tags].map(|tags| names::join(tags, names::split(subject).1))
             })
-            .filter(|it| self.state.has_subject(it, true))
+            .filter(|subject| self.state.has_subject(subject, true))
             .collect();
         subjects.extend(added);
-        let details = self.topic.details.map(|it| {
-            (
-                it.pseudonyms.iter().map(|(tag, _)| tag.clone()).collect(),
-                if self.is_key { &it.keys } else { &it.values }.clone(),
-            )
-        });
-        self.masks.family(self.state, subjects, self.topic.hidden, details.unwrap_or_default())
+
+        let (pseudonyms, approval) = match self.topic.details {
+            Some(details) => {
+                let tags = details.pseudonyms.iter().map(|(tag, _)| tag.clone()).collect();
+                let approval = if self.is_key { &details.keys } else { &details.values };
+                (tags, approval.clone())
+            }
+            None => (Vec::new(), Approval::default()),
+        };
+        self.masks.family(self.state, subjects, self.topic.hidden, pseudonyms, approval)
     }
 
-    /// The plans for data that name `version` by `id`.
+    /// Returns the plans for data that name `version` by `id`: that of `version` first, then those
+    /// of the id's other meanings that may mask differently.
     pub(super) fn plans(&self, id: SchemaId, version: &'a Version) -> Plans {
         let meanings = self.meanings(version);
         let family = self.family(&meanings);
         let is_number = matches!(id, SchemaId::Id(_));
         self.check_origin(is_number.then_some(version), &family).map_err(Unusable::NotYet)?;
-        let bytes = family.bytes();
+
+        let bytes_before = family.bytes();
         let content = &version.content;
         // A plan of Protobuf or JSON covers all versions of its family that have its format.
         let differs = |other: &&&Version| {
@@ -186,22 +199,29 @@ impl<'a> Side<'a> {
                 other.content.kind != content.kind
             }
         };
-        let others = meanings[1..].iter().filter(|_| is_number).filter(differs);
-        let plans =
-            [&version].into_iter().chain(others).map(|it| family.plan(self.state, it)).collect();
-        if family.bytes() > bytes {
+        // A guid has only one meaning.
+        let others = if is_number { &meanings[1..] } else { &[] };
+        let plans = [&version]
+            .into_iter()
+            .chain(others.iter().filter(differs))
+            .map(|version| family.plan(self.state, version))
+            .collect();
+        if family.bytes() > bytes_before {
             self.masks.trim();
         }
         plans
     }
 
+    /// The latest comparison of this registry with that of the records' source cluster.
     fn comparison(&self) -> Option<&'a Comparison> {
-        self.state.comparisons.get(self.origin?.cluster).map(|it| &**it)
+        self.state.comparisons.get(self.origin?.cluster).map(|comparison| &**comparison)
     }
 
     /// Whether the source may have given out this id after the last comparison.
     fn is_uncompared(&self, context: &str, id: i32) -> bool {
-        let is_higher = |it: &Comparison| id > it.highest_ids.get(context).copied().unwrap_or(0);
+        let is_higher = |comparison: &Comparison| {
+            id > comparison.highest_ids.get(context).copied().unwrap_or(0)
+        };
         match self.origin.map(|origin| origin.progress) {
             Some(Progress::Syncing) => self.comparison().is_none_or(is_higher),
             Some(Progress::Stopped) => self.comparison().is_some_and(is_higher),
@@ -209,19 +229,24 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Fails unless the source of the record means `version` by its id, and has no tags that are missing here.
+    /// Checks a mirrored record: fails unless its source means `version` by its id, and has no tags
+    /// for `family` that are missing here. `version` is `None` for a guid, which cannot be
+    /// ambiguous.
     pub(super) fn check_origin(
         &self,
         version: Option<&Version>,
         family: &Family,
     ) -> Result<(), String> {
         let Some(Origin { cluster, .. }) = self.origin else { return Ok(()) };
-        if let Some(version) = version.filter(|it| self.is_uncompared(it.context(), it.id)) {
+        if let Some(version) =
+            version.filter(|version| self.is_uncompared(version.context(), version.id))
+        {
             return Err(format!(
                 "the id {} has not been compared with the cluster {cluster}",
                 version.id
             ));
         }
+
         let Some(comparison) = self.comparison() else { return Ok(()) };
         if comparison.is_cut_off {
             return Err(format!("thousands of schemas of the cluster {cluster} are missing"));
@@ -229,12 +254,14 @@ impl<'a> Side<'a> {
         for missing in &comparison.missing {
             let id = missing.id;
             let subject = &missing.subject;
-            let is_rival = |it: &Version| {
-                it.id == id && it.context() == names::context_of(subject) && !missing.is(it)
+            let is_rival = |local: &Version| {
+                local.id == id
+                    && local.context() == names::context_of(subject)
+                    && !missing.matches(local)
             };
-            let counts = version.is_some_and(is_rival)
+            let matters = version.is_some_and(is_rival)
                 || (missing.affects_others && family.has_subject(subject));
-            if counts && !missing.has_arrived(self.state) {
+            if matters && !missing.has_arrived(self.state) {
                 return Err(format!(
                     "the schema {id} of '{subject}' in the cluster {cluster} is missing, or is another one here"
                 ));
@@ -257,7 +284,9 @@ impl<'a> Side<'a> {
             (_, SchemaId::Guid(_)) => false,
             (_, SchemaId::Id(id)) => {
                 (1..=NEXT_IDS_MAX).contains(&id.saturating_sub(state.highest_id(context)))
-                    || self.comparison().is_some_and(|it| it.missing.iter().any(|it| it.id == id))
+                    || self.comparison().is_some_and(|comparison| {
+                        comparison.missing.iter().any(|missing| missing.id == id)
+                    })
                     || (self.is_uncompared(context, id) && !self.holders(frame).is_empty())
             }
         }

@@ -34,7 +34,7 @@ pub struct Record {
 impl Record {
     /// A NOOP record. A new registry writer appends it to learn the end of the topic.
     pub fn noop() -> Self {
-        Self { key: Key::Other.spelled(), value: None }
+        Self { key: Key::Other.to_bytes(), value: None }
     }
 }
 
@@ -75,8 +75,8 @@ impl Key {
     }
 
     /// Serializes the key exactly as Confluent's registry does since 6.2.
-    pub(super) fn spelled(&self) -> Vec<u8> {
-        let of = |kind: &str, subject: &str| match subject {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let with_subject = |kind: &str, subject: &str| match subject {
             "" => json!({"keytype": kind, "magic": 0}),
             _ => json!({"keytype": kind, "subject": subject, "magic": 0}),
         };
@@ -84,10 +84,10 @@ impl Key {
             Self::Schema(subject, number) => {
                 json!({"keytype": "SCHEMA", "subject": &**subject, "version": number, "magic": 1})
             }
-            Self::Config(subject) => of("CONFIG", subject),
-            Self::Mode(subject) => of("MODE", subject),
-            Self::DeleteSubject(subject) => of("DELETE_SUBJECT", subject),
-            Self::ClearSubject(subject) => of("CLEAR_SUBJECT", subject),
+            Self::Config(subject) => with_subject("CONFIG", subject),
+            Self::Mode(subject) => with_subject("MODE", subject),
+            Self::DeleteSubject(subject) => with_subject("DELETE_SUBJECT", subject),
+            Self::ClearSubject(subject) => with_subject("CLEAR_SUBJECT", subject),
             Self::Context(context) => {
                 json!({"keytype": "CONTEXT", "tenant": "default", "context": context, "magic": 0})
             }
@@ -95,7 +95,7 @@ impl Key {
             Self::Comparison(cluster) => {
                 json!({"keytype": "NOOP", COMPARED_WITH: cluster, "magic": 0})
             }
-            Self::Other => of("NOOP", ""),
+            Self::Other => with_subject("NOOP", ""),
         };
         key.to_string().into_bytes()
     }
@@ -107,7 +107,8 @@ pub(super) fn required(object: &Object, name: &str) -> Result<i32, Fault> {
 
 /// The version in the value of a SCHEMA record.
 pub(super) fn read_version(
-    (subject, number): (&Arc<str>, i32),
+    subject: &Arc<str>,
+    number: i32,
     value: &Object,
     timestamp: i64,
 ) -> Result<Version, Fault> {
@@ -124,6 +125,7 @@ pub(super) fn read_version(
     })
 }
 
+/// The value of the SCHEMA record for `version`.
 pub(super) fn version_value(version: &Version) -> Value {
     let mut value = Object::new();
     json::put(&mut value, "subject", json!(&*version.subject));
@@ -136,7 +138,7 @@ pub(super) fn version_value(version: &Version) -> Value {
 }
 
 /// The value of a CONFIG or MODE record.
-pub(super) fn value_of(subject: &str, fields: Object) -> Value {
+pub(super) fn settings_value(subject: &str, fields: Object) -> Value {
     let subject = (!subject.is_empty()).then(|| ("subject".to_owned(), json!(subject)));
     Value::Object(subject.into_iter().chain(fields).collect())
 }

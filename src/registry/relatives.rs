@@ -17,12 +17,18 @@ fn simple_name(name: &str) -> &str {
 
 /// The former names of an Avro record, without their namespaces.
 fn aliases(version: &Version) -> Vec<String> {
-    let content =
-        Some(&version.content).filter(|it| it.kind == AVRO && it.text.contains("\"aliases\""));
-    let schema: Value =
-        content.and_then(|it| serde_json::from_str(&it.text).ok()).unwrap_or_default();
-    let all = schema["aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    all.map(|alias| simple_name(alias).to_owned()).collect()
+    let content = &version.content;
+    if content.kind != AVRO || !content.text.contains("\"aliases\"") {
+        return Vec::new();
+    }
+    let schema: Value = serde_json::from_str(&content.text).unwrap_or_default();
+    schema["aliases"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .map(|alias| simple_name(alias).to_owned())
+        .collect()
 }
 
 /// Whether `subject` is `prefix` and the name of a record.
@@ -33,39 +39,60 @@ pub(super) fn names_record(subject: &str, prefix: &str) -> bool {
         .is_some_and(|name| !name.contains('-') && !matches!(name, "key" | "value"))
 }
 
-/// `subject` and its relatives in its context, among the subjects that begin with `prefix`.
-pub(super) fn of(state: &State, subject: &str, prefix: &str) -> BTreeSet<String> {
-    let is_near = |name: &str| {
+/// Returns whether `version` makes its subject a relative of the records called `name`.
+fn is_related(version: &Version, name: &String) -> bool {
+    let content = &version.content;
+    if simple_name(&version.subject) == name {
+        // Thousands of records may be called `Value`. Only those count that can lead to a tag.
+        content.mentions_tags() || !content.references.is_empty() || !aliases(version).is_empty()
+    } else {
+        content.kind == AVRO && content.text.contains(name) && aliases(version).contains(name)
+    }
+}
+
+/// Returns `subject` and its relatives, direct or not, among the subjects of its context that begin
+/// with `prefix`. Subjects are related if they share a Protobuf file, if one is an alias of the
+/// other, or if their records have the same simple name, also as an Avro alias.
+pub(super) fn find(state: &State, subject: &str, prefix: &str) -> BTreeSet<String> {
+    let is_candidate = |name: &str| {
         names::context_of(name) == names::context_of(subject) && names_record(name, prefix)
     };
-    let mut found = BTreeSet::from([subject]);
-    let mut left = vec![subject];
-    let mut searched = BTreeSet::new();
-    while let Some(next) = left.pop() {
+    let mut relatives = BTreeSet::from([subject]);
+    let mut to_visit = vec![subject];
+    let mut searched_names = BTreeSet::new();
+    while let Some(next) = to_visit.pop() {
         let versions = state.versions(next);
-        let files = versions.iter().filter(|version| version.content.kind == "PROTOBUF");
-        let sharing = files.flat_map(|version| state.with_id(version.id)).map(|it| &*it.subject);
-        let mut related: Vec<_> = sharing.filter(|name| is_near(name)).collect();
+        let mut related: Vec<_> = versions
+            .iter()
+            .filter(|version| version.content.kind == "PROTOBUF")
+            .flat_map(|version| state.with_id(version.id))
+            .map(|holder| &*holder.subject)
+            .filter(|name| is_candidate(name))
+            .collect();
         related.extend(state.aliases().filter(|(_, to)| to == next).map(|(name, _)| name));
-        let own = versions.iter().flat_map(|it| aliases(it)).chain([simple_name(next).to_owned()]);
-        for name in own.filter(|name| searched.insert(name.clone())) {
-            let is_related = |it: &Version| {
-                if simple_name(&it.subject) == name {
-                    // Thousands of records may be called `Value`. Only those count that can lead to a tag.
-                    it.content.mentions_tags()
-                        || !it.content.references.is_empty()
-                        || !aliases(it).is_empty()
-                } else {
-                    it.content.kind == AVRO
-                        && it.content.text.contains(&name)
-                        && aliases(it).contains(&name)
+
+        let record_names = versions
+            .iter()
+            .flat_map(|version| aliases(version))
+            .chain([simple_name(next).to_owned()]);
+        for name in record_names {
+            if !searched_names.insert(name.clone()) {
+                continue;
+            }
+            for (other, other_versions) in state.subjects() {
+                if is_candidate(other)
+                    && other_versions.iter().any(|version| is_related(version, &name))
+                {
+                    related.push(other);
                 }
-            };
-            let near = state.subjects().filter(|(other, _)| is_near(other));
-            related
-                .extend(near.filter(|(_, all)| all.iter().any(|it| is_related(it))).map(|it| it.0));
+            }
         }
-        left.extend(related.into_iter().filter(|name| found.insert(name)));
+
+        for name in related {
+            if relatives.insert(name) {
+                to_visit.push(name);
+            }
+        }
     }
-    found.into_iter().map(str::to_owned).collect()
+    relatives.into_iter().map(str::to_owned).collect()
 }

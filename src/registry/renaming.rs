@@ -18,62 +18,81 @@ use crate::content::{Content, Version};
 use crate::names::{self, DEFAULT, TAGS};
 use crate::state::State;
 
+/// Returns the new unqualified name of a subject such as `orders-value`, if its topic is in
+/// `topics`.
+fn rename_topic_subject(subject: &str, topics: &BTreeMap<String, String>) -> Option<String> {
+    let (topic, rest) = names::split(subject).1.rsplit_once('-')?;
+    Some(format!("{}-{rest}", topics.get(topic)?))
+}
+
 impl State {
     /// The state that a registry has listed under `GET /copies`.
     pub fn of_listing(text: &str) -> Result<Self, String> {
         let records: Vec<[String; 2]> =
             serde_json::from_str(text).map_err(|error| error.to_string())?;
         let mut state = Self::default();
-        records
-            .iter()
-            .try_for_each(|[key, value]| state.apply(key.as_bytes(), Some(value.as_bytes()), 0))?;
+        for [key, value] in &records {
+            state.apply(key.as_bytes(), Some(value.as_bytes()), 0)?;
+        }
         Ok(state)
     }
 
-    /// The subjects of `topics`, those that `is_wanted` picks, and their references, as they stand in `context`.
-    /// `topics` has the new name of each topic, by its name in this registry's cluster.
+    /// Returns a state with part of this registry moved into `context`: the subjects of `topics`
+    /// under their new names, the subjects that `is_wanted` picks, and all that these reference.
+    /// `topics` maps each topic's name in this registry's cluster to its new name.
     pub fn renamed(
         &self,
         context: &str,
         topics: &BTreeMap<String, String>,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Self {
-        let inner = |own: &str| format!("{context}{}", if own == DEFAULT { "" } else { own });
+        let nested_context =
+            |old: &str| format!("{context}{}", if old == DEFAULT { "" } else { old });
         let moved = |subject: &str| {
-            names::join(&inner(names::context_of(subject)), names::split(subject).1)
+            names::join(&nested_context(names::context_of(subject)), names::split(subject).1)
         };
-        let of_topic = |subject: &str| {
-            let (topic, rest) = names::split(subject).1.rsplit_once('-')?;
-            Some(format!("{}-{rest}", topics.get(topic)?))
-        };
-        let (mut new, mut copied, mut shared) = (Self::default(), BTreeSet::new(), Vec::new());
-        for name in self.subjects().map(|it| it.0).chain(self.aliases().map(|it| it.0)) {
-            let Some(bare) = of_topic(name) else {
-                shared.extend(is_wanted(name).then(|| name.to_owned()));
+
+        // `copied` has the old and the new name of each subject to copy. `shared` has the subjects
+        // that only move into the context, without a new name.
+        let mut new = Self::default();
+        let mut copied = BTreeSet::new();
+        let mut shared = Vec::new();
+        for name in self.subject_and_alias_names() {
+            let Some(bare) = rename_topic_subject(name, topics) else {
+                if is_wanted(name) {
+                    shared.push(name.to_owned());
+                }
                 continue;
             };
             let meant = self.unaliased(name.to_owned());
-            let subject = names::join(&inner(names::context_of(&meant)), &bare);
-            let references = self.versions(&meant).iter().flat_map(|it| &it.content.references);
+            let subject = names::join(&nested_context(names::context_of(&meant)), &bare);
+            let references =
+                self.versions(&meant).iter().flat_map(|version| &version.content.references);
             shared.extend(references.map(|reference| reference.subject_from(&meant)));
             if names::context_of(name) == DEFAULT {
                 new.insert_alias(bare, subject.clone());
             }
             copied.insert((meant, subject));
         }
+
         // A reference keeps its name even if it is a topic's subject, which may be mirrored only later.
         shared.extend(
             shared.clone().iter().map(|subject| names::join(TAGS, names::split(subject).1)),
         );
-        copied.extend(self.with_references(shared).into_iter().map(|it| (it.clone(), moved(&it))));
+        copied.extend(
+            self.with_references(shared)
+                .into_iter()
+                .map(|subject| (subject.clone(), moved(&subject))),
+        );
+
         for (from, to) in copied {
             for version in self.versions(&from) {
                 let mut content = Content::clone(&version.content);
                 // Most clients look a reference up without the context of the schema that has it.
-                content
-                    .references
-                    .iter_mut()
-                    .for_each(|it| it.subject = moved(&it.subject_from(&from)));
+                for reference in &mut content.references {
+                    reference.subject = moved(&reference.subject_from(&from));
+                }
+                // The guid must stay, although the content that it is computed from has changed.
                 let stored_hash =
                     (content.guid() != version.guid).then(|| STANDARD.encode(version.guid));
                 let subject = to.as_str().into();
@@ -81,7 +100,9 @@ impl State {
                 new.insert(Version { subject, content, stored_hash, ..Version::clone(version) });
             }
         }
-        self.highest_ids.iter().for_each(|(own, id)| new.take_id(&inner(own), *id));
+        for (old_context, id) in &self.highest_ids {
+            new.reserve_id(&nested_context(old_context), *id);
+        }
         new
     }
 }

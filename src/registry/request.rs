@@ -74,6 +74,7 @@ impl Answer {
 pub(super) struct Target {
     /// The context of a path that begins with `/contexts/NAME/`.
     pub(super) context: Option<String>,
+    /// The segments of the path, after any such context.
     parts: Vec<String>,
     query: Vec<(String, String)>,
 }
@@ -91,13 +92,14 @@ impl Target {
             context = Some(names::context_in_path(&parts[1])?);
             parts.drain(..2);
         }
-        let pair = |pair: &str| {
+
+        let mut parameters = Vec::new();
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let pair = pair.replace('+', " ");
             let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
-            Ok((unescape(name)?, unescape(value)?))
-        };
-        let query = query.split('&').filter(|pair| !pair.is_empty()).map(pair);
-        Ok(Self { context, parts, query: query.collect::<Result<_, Fault>>()? })
+            parameters.push((unescape(name)?, unescape(value)?));
+        }
+        Ok(Self { context, parts, query: parameters })
     }
 
     pub(super) fn parts(&self) -> Vec<&str> {
@@ -110,7 +112,7 @@ impl Target {
     }
 
     pub(super) fn values(&self, name: &'static str) -> impl Iterator<Item = &str> {
-        self.query.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// The value of a parameter, unless it is empty.
@@ -135,8 +137,9 @@ impl Target {
             Some(Ok(number)) => Ok(usize::try_from(number).unwrap_or(0)),
             None => Ok(0),
         };
-        let limit = Some(number("limit")?).filter(|limit| (1..limit_max).contains(limit));
-        Ok(items.skip(number("offset")?).take(limit.unwrap_or(limit_max)))
+        let limit = number("limit")?;
+        let limit = if (1..limit_max).contains(&limit) { limit } else { limit_max };
+        Ok(items.skip(number("offset")?).take(limit))
     }
 }
 

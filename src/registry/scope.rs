@@ -6,6 +6,7 @@ use crate::fault::Fault;
 use crate::routes::{Need, Rights};
 use crate::state::State;
 
+/// The client that has sent a request.
 pub(super) struct Sender<'a> {
     pub(super) rights: &'a dyn Rights,
     /// Whether the request has exhausted its work budget. Its result is then invalid.
@@ -22,7 +23,7 @@ pub(super) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub(super) const fn of(state: &'a State, sender: &'a Sender<'a>) -> Self {
+    pub(super) const fn for_request(state: &'a State, sender: &'a Sender<'a>) -> Self {
         Self { state, sender: Some(sender), reveals: true }
     }
 
@@ -37,15 +38,17 @@ impl<'a> Scope<'a> {
     }
 
     /// The same limits for another state.
-    pub(super) const fn with(self, state: &'a State) -> Self {
+    pub(super) const fn with_state(self, state: &'a State) -> Self {
         Self { state, ..self }
     }
 
     /// Refuses a subject that the client may not read.
     pub(super) fn check_readable(self, subject: &str) -> Result<(), Fault> {
-        let Some(Sender { rights, .. }) = self.sender.filter(|_| self.reveals) else {
+        let Some(Sender { rights, .. }) = self.sender else { return Ok(()) };
+        if !self.reveals {
             return Ok(());
-        };
+        }
+
         // Only a denial goes to the audit log: a request may pass through a million references.
         if rights.sees(subject) || rights.may(Need::Read, Some(subject)) {
             Ok(())

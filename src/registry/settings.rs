@@ -30,26 +30,28 @@ pub(super) struct Settings(Object);
 
 impl Settings {
     /// The settings in the value of a record.
-    pub(super) fn of_record(mut value: Object) -> Self {
+    pub(super) fn from_record(mut value: Object) -> Self {
         value.retain(|name, value| name != "subject" && !value.is_null());
         Self(value)
     }
 
-    /// Applies the body of a PUT: an absent field stays, and null removes one. An unknown field is refused, unless it
-    /// is null or repeats the value that another registry has stored.
+    /// Applies the body of a PUT: an absent field stays, and null removes a field. An unknown field
+    /// is refused, unless it is null or repeats the value that another registry has stored.
     pub(super) fn change(&mut self, body: &Object) -> Result<(), Fault> {
         let is_given = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
+        // The two names are one setting, so a new value under either replaces both.
         if VALIDATE_NEW.iter().any(|name| body.contains_key(*name)) {
             self.0.retain(|name, _| !VALIDATE_NEW.contains(&name.as_str()));
         }
+
         for name in body.keys().map(String::as_str) {
             let value = match name {
                 // Clients send back a GET response, some with both `compatibility` and `compatibilityLevel`.
                 LEVEL if !is_given(LEVEL) || is_given(LEVEL_SENT) => continue,
                 LEVEL_SENT if !is_given(LEVEL_SENT) && is_given(LEVEL) => continue,
-                LEVEL | LEVEL_SENT => one_of(body, name, &LEVELS, "compatibility level")?,
+                LEVEL | LEVEL_SENT => parse_keyword(body, name, &LEVELS, "compatibility level")?,
                 "compatibilityPolicy" => {
-                    one_of(body, name, &["STRICT", "LENIENT"], "compatibility policy")?
+                    parse_keyword(body, name, &["STRICT", "LENIENT"], "compatibility policy")?
                 }
                 "alias" | "compatibilityGroup" => json!(json::text(body, name)?),
                 "normalize" | "validateFields" | "validateNames" | "validateNewSchemas"
@@ -68,6 +70,7 @@ impl Settings {
                 _ if self.0.get(name) == body.get(name) => continue,
                 _ => return Err(unknown(name)),
             };
+
             let name = if name == LEVEL_SENT { LEVEL } else { name };
             if value.is_null() || value == "" {
                 self.0.shift_remove(name);
@@ -80,8 +83,9 @@ impl Settings {
 
     /// Takes the missing fields from the settings of a wider scope. An alias is never inherited.
     pub(super) fn inherit(&mut self, wider: &Self) {
-        let has_own = VALIDATE_NEW.iter().any(|name| self.0.contains_key(*name));
-        let is_kept_out = |name: &str| name == "alias" || (has_own && VALIDATE_NEW.contains(&name));
+        let has_validate_new = VALIDATE_NEW.iter().any(|name| self.0.contains_key(*name));
+        let is_kept_out =
+            |name: &str| name == "alias" || (has_validate_new && VALIDATE_NEW.contains(&name));
         for (name, value) in wider.0.iter().filter(|(name, _)| !is_kept_out(name)) {
             self.0.entry(name).or_insert_with(|| value.clone());
         }
@@ -137,7 +141,8 @@ pub fn no_such_setting(name: &str) -> String {
     format!("This registry has no setting '{name:.100}'")
 }
 
-fn one_of(body: &Object, name: &str, words: &[&str], kind: &str) -> Result<Value, Fault> {
+/// Reads the field `name`, which must be one of `words` in any case. `kind` names it in the error.
+fn parse_keyword(body: &Object, name: &str, words: &[&str], kind: &str) -> Result<Value, Fault> {
     match json::text(body, name)?.map(|word| word.to_uppercase()) {
         Some(word) if !words.contains(&word.as_str()) => {
             let valid = words.join(", ");

@@ -36,55 +36,59 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    pub(super) fn is(&self, version: &Version) -> bool {
+    pub(super) fn matches(&self, version: &Version) -> bool {
         version.id == self.id && show_guid(&version.guid) == self.guid
     }
 
     pub(super) fn has_arrived(&self, state: &State) -> bool {
-        state.version(&self.subject, self.number, true).is_some_and(|version| self.is(version))
+        state.version(&self.subject, self.number, true).is_some_and(|version| self.matches(version))
     }
 }
 
+/// How this registry differs from that of a source cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Comparison {
     /// The source's highest id in each context. It may have given a higher one to any schema since.
     pub(super) highest_ids: BTreeMap<String, i32>,
     pub(super) missing: BTreeSet<Missing>,
+    /// Whether more than `MISSING_MAX` versions were missing, so that `missing` is incomplete.
     pub(super) is_cut_off: bool,
 }
 
 impl Comparison {
     pub(super) fn read(value: &Object) -> Result<Self, Fault> {
         let is_cut_off = json::flag(value, "cutOff")?.unwrap_or(false);
-        let mut read = Self { is_cut_off, ..Self::default() };
+        let mut comparison = Self { is_cut_off, ..Self::default() };
         if let Some(ids) = json::object(value, "highestIds")? {
             for context in ids.keys() {
-                read.highest_ids.insert(context.clone(), required(ids, context)?);
+                comparison.highest_ids.insert(context.clone(), required(ids, context)?);
             }
         }
-        for one in json::objects(value, "missing")? {
-            read.missing.insert(Missing {
-                subject: json::text(one, "subject")?.unwrap_or_default(),
-                number: required(one, "version")?,
-                id: required(one, "id")?,
-                guid: json::text(one, "guid")?.unwrap_or_default(),
-                affects_others: json::flag(one, "affectsOthers")?.unwrap_or(true),
+        for entry in json::objects(value, "missing")? {
+            comparison.missing.insert(Missing {
+                subject: json::text(entry, "subject")?.unwrap_or_default(),
+                number: required(entry, "version")?,
+                id: required(entry, "id")?,
+                guid: json::text(entry, "guid")?.unwrap_or_default(),
+                affects_others: json::flag(entry, "affectsOthers")?.unwrap_or(true),
             });
         }
-        Ok(read)
+        Ok(comparison)
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let missing = self.missing.iter().map(|it| {
-            json!({"subject": it.subject, "version": it.number, "id": it.id, "guid": it.guid, "affectsOthers": it.affects_others})
+        let missing = self.missing.iter().map(|missing| {
+            json!({"subject": missing.subject, "version": missing.number, "id": missing.id, "guid": missing.guid, "affectsOthers": missing.affects_others})
         });
         json!({"highestIds": self.highest_ids, "missing": missing.collect::<Value>(), "cutOff": self.is_cut_off})
     }
 
-    /// The comparison as `state` stores it. A version stays missing when the source deletes it: its records are here.
+    /// Merges this comparison with the one that `state` has stored for `cluster`. A version stays
+    /// missing when the source deletes it, because its records are still here.
     pub(super) fn merged(mut self, state: &State, cluster: &str) -> Self {
-        self.missing
-            .extend(state.comparisons.get(cluster).into_iter().flat_map(|it| it.missing.clone()));
+        if let Some(stored) = state.comparisons.get(cluster) {
+            self.missing.extend(stored.missing.clone());
+        }
         self.missing.retain(|missing| !missing.has_arrived(state));
         self.is_cut_off |= self.missing.len() > MISSING_MAX;
         Self { missing: self.missing.into_iter().take(MISSING_MAX).collect(), ..self }
@@ -92,75 +96,82 @@ impl Comparison {
 }
 
 impl State {
-    /// The request that stores in `other` how it compares with this registry, that of `cluster`. None if it has that.
+    /// Compares `other` with this registry, which is that of `cluster`, and returns the request
+    /// that stores the result in `other`. Returns `None` if `other` has that result already.
     pub fn comparison_for(&self, other: &Self, cluster: &str) -> Option<Request> {
-        let referenced: BTreeSet<_> = self
-            .all()
-            .flat_map(|version| {
-                version
-                    .content
-                    .references
-                    .iter()
-                    .map(|it| (it.subject_from(&version.subject), it.version))
-            })
-            .collect();
-        let lacks = |it: &Version| {
-            let known = other.version(&it.subject, it.number, true);
-            known.is_none_or(|known| (known.id, known.guid) != (it.id, it.guid))
+        let referenced: BTreeSet<_> =
+            self.all()
+                .flat_map(|version| {
+                    version.content.references.iter().map(|reference| {
+                        (reference.subject_from(&version.subject), reference.version)
+                    })
+                })
+                .collect();
+        let lacks = |version: &Version| {
+            let theirs = other.version(&version.subject, version.number, true);
+            theirs.is_none_or(|theirs| (theirs.id, theirs.guid) != (version.id, version.guid))
         };
-        let missing = self.all().filter(|it| lacks(it)).map(|it| Missing {
-            subject: it.subject.to_string(),
-            number: it.number,
-            id: it.id,
-            guid: show_guid(&it.guid),
-            affects_others: it.content.mentions_tags()
-                || !it.content.references.is_empty()
-                || referenced.contains(&(it.subject.to_string(), it.number)),
+        let missing = self.all().filter(|version| lacks(version)).map(|version| Missing {
+            subject: version.subject.to_string(),
+            number: version.number,
+            id: version.id,
+            guid: show_guid(&version.guid),
+            affects_others: version.content.mentions_tags()
+                || !version.content.references.is_empty()
+                || referenced.contains(&(version.subject.to_string(), version.number)),
         });
+
         let highest_ids = self.highest_ids.clone().into_iter().collect();
         let new = Comparison { highest_ids, missing: missing.collect(), is_cut_off: false }
             .merged(other, cluster);
-        other.comparisons.get(cluster).is_none_or(|old| **old != new).then(|| {
-            Request::new(
-                "PUT",
-                &format!("/copies/{}", escaped(cluster)),
-                new.to_json().to_string().into_bytes(),
-            )
-        })
+        if other.comparisons.get(cluster).is_some_and(|old| **old == new) {
+            return None;
+        }
+        let target = format!("/copies/{}", escaped(cluster));
+        Some(Request::new("PUT", &target, new.to_json().to_string().into_bytes()))
     }
 
-    /// The names of subjects and aliases that `is_wanted` picks, without their contexts, each with the versions
-    /// whose tags count for it.
-    fn counting<'a>(
+    /// Returns each subject and alias that `is_wanted` picks by its name without the context,
+    /// together with the versions whose tags apply to it.
+    fn tag_sources<'a>(
         &'a self,
         is_wanted: &'a dyn Fn(&str) -> bool,
     ) -> impl Iterator<Item = (&'a str, Vec<&'a Version>)> {
-        let all = self.subjects().map(|it| it.0).chain(self.aliases().map(|it| it.0));
-        all.filter(|name| is_wanted(names::split(name).1)).map(|name| {
+        self.subject_and_alias_names().filter(|name| is_wanted(names::split(name).1)).map(|name| {
             let subjects =
                 self.with_references(vec![name.to_owned(), self.unaliased(name.to_owned())]);
-            (name, subjects.iter().flat_map(|it| self.versions(it)).map(|it| &**it).collect())
+            (
+                name,
+                subjects
+                    .iter()
+                    .flat_map(|subject| self.versions(subject))
+                    .map(|version| &**version)
+                    .collect(),
+            )
         })
     }
 
     /// The fingerprints of the subjects that `is_wanted` picks by their names without contexts.
     pub fn fingerprints(&self, is_wanted: &dyn Fn(&str) -> bool) -> Fingerprints {
-        let mut all = Fingerprints::new();
-        for (name, versions) in self.counting(is_wanted) {
+        let mut fingerprints = Fingerprints::new();
+        for (name, versions) in self.tag_sources(is_wanted) {
             let lines = versions.iter().map(|Version { subject, number, id, guid, .. }| {
                 format!(
                     "version {number} of '{subject}' with the id {id} and the guid {}",
                     show_guid(guid)
                 )
             });
-            let alias = Some(self.unaliased(name.to_owned())).filter(|to| to != name);
-            let lines = lines.chain(alias.map(|to| format!("the alias '{name}' of '{to}'")));
-            all.entry(names::split(name).1.to_owned()).or_default().extend(lines);
+            let entry = fingerprints.entry(names::split(name).1.to_owned()).or_default();
+            entry.extend(lines);
+            let to = self.unaliased(name.to_owned());
+            if to != name {
+                entry.insert(format!("the alias '{name}' of '{to}'"));
+            }
         }
-        all
+        fingerprints
     }
 
-    /// Those of another registry's fingerprints that this one lacks.
+    /// Returns those lines of another registry's fingerprints that this registry lacks.
     pub fn lacking(&self, mut theirs: Fingerprints) -> Fingerprints {
         let ours = self.fingerprints(&|name| theirs.contains_key(name));
         theirs.retain(|name, lines| {
@@ -172,9 +183,9 @@ impl State {
 
     /// The subjects, without their contexts, whose records may have tagged fields.
     pub fn tagged_subjects(&self) -> BTreeSet<&str> {
-        let tagged = self
-            .counting(&|_| true)
-            .filter(|(_, all)| all.iter().any(|it| it.content.mentions_tags()));
-        tagged.map(|(name, _)| names::split(name).1).collect()
+        self.tag_sources(&|_| true)
+            .filter(|(_, versions)| versions.iter().any(|version| version.content.mentions_tags()))
+            .map(|(name, _)| names::split(name).1)
+            .collect()
     }
 }

@@ -50,8 +50,10 @@ pub struct State {
     record_names: Arc<Mutex<HashSet<Arc<RecordNames>>>>,
 }
 
-fn place(list: &[Arc<Version>], version: &Version) -> Result<usize, usize> {
-    list.binary_search_by(|one| (&one.subject, one.number).cmp(&(&version.subject, version.number)))
+fn search_version(list: &[Arc<Version>], version: &Version) -> Result<usize, usize> {
+    list.binary_search_by(|other| {
+        (&other.subject, other.number).cmp(&(&version.subject, version.number))
+    })
 }
 
 fn add_to<K: Ord + Clone>(index: &mut Index<K>, key: K, version: &Arc<Version>) {
@@ -59,21 +61,21 @@ fn add_to<K: Ord + Clone>(index: &mut Index<K>, key: K, version: &Arc<Version>) 
         index.insert(key, Arc::new(vec![version.clone()]));
         return;
     };
-    let (Ok(at) | Err(at)) = place(list, version);
-    Arc::make_mut(list).insert(at, version.clone());
+    let (Ok(position) | Err(position)) = search_version(list, version);
+    Arc::make_mut(list).insert(position, version.clone());
 }
 
 fn remove_from<K: Ord + Clone>(index: &mut Index<K>, key: &K, version: &Version) {
     let Some(list) = index.get_mut(key) else { return };
-    if let Ok(at) = place(list, version) {
-        Arc::make_mut(list).remove(at);
+    if let Ok(position) = search_version(list, version) {
+        Arc::make_mut(list).remove(position);
     }
     if list.is_empty() {
         index.remove(key);
     }
 }
 
-fn listed(list: Option<&Arc<Vec<Arc<Version>>>>) -> &[Arc<Version>] {
+fn as_slice_or_empty(list: Option<&Arc<Vec<Arc<Version>>>>) -> &[Arc<Version>] {
     list.map_or(&[], |list| list.as_slice())
 }
 
@@ -91,17 +93,21 @@ impl State {
         self.try_apply(key, value, timestamp).map_err(|fault| fault.message)
     }
 
+    /// Applies a record. `raw` is its key as serialized, and an empty or missing `value` is a
+    /// tombstone.
     fn try_apply(&mut self, raw: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<(), Fault> {
         let fields = json::parse(raw)?;
         let key = Key::read(&fields)?;
         if key == Key::Other {
             return Ok(());
         }
+
         self.revision = Arc::default();
         let Some(value) = value.filter(|value| !value.is_empty()) else {
             self.remove(&key, raw);
             return Ok(());
         };
+
         // Redpanda's nodes race to write the next number. The record of a loser stays in the topic, and means nothing.
         let sequence = fields.get("seq").and_then(Value::as_i64);
         if sequence.is_some() && sequence <= self.sequence && matches!(key, Key::Schema(..)) {
@@ -109,10 +115,12 @@ impl State {
             return Ok(());
         }
         self.sequence = self.sequence.max(sequence);
+
         let value = json::parse(value)?;
         // The key counts four times, because a subject name is stored in several maps.
         let weight = json::weight(&value) + 4 * raw.len();
         self.set(&key, value, timestamp)?;
+
         if matches!(
             key,
             Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_) | Key::Comparison(_)
@@ -124,15 +132,16 @@ impl State {
         Ok(())
     }
 
+    /// Applies a record that is not a tombstone.
     fn set(&mut self, key: &Key, value: Object, timestamp: i64) -> Result<(), Fault> {
         match key {
             Key::Schema(subject, number) => {
                 // Reserve the schema id even if the rest of the record cannot be read.
-                self.take_id(names::context_of(subject), records::required(&value, "id")?);
-                self.insert(records::read_version((subject, *number), &value, timestamp)?);
+                self.reserve_id(names::context_of(subject), records::required(&value, "id")?);
+                self.insert(records::read_version(subject, *number, &value, timestamp)?);
             }
             Key::Config(subject) => {
-                self.settings.insert(subject.clone(), Arc::new(Settings::of_record(value)));
+                self.settings.insert(subject.clone(), Arc::new(Settings::from_record(value)));
             }
             Key::Mode(subject) => {
                 let mode = json::text(&value, "mode")?.and_then(|name| Mode::from_name(&name));
@@ -144,20 +153,25 @@ impl State {
             }
             Key::DeleteSubject(subject) => {
                 let last = records::required(&value, "version")?;
-                let versions = self.versions(subject).iter().filter(|one| one.number <= last);
-                let deleted: Vec<_> = versions.map(|one| one.deleted()).collect();
-                deleted.into_iter().for_each(|version| self.insert(version));
+                let versions =
+                    self.versions(subject).iter().filter(|version| version.number <= last);
+                let deleted: Vec<_> = versions.map(|version| version.deleted()).collect();
+                for version in deleted {
+                    self.insert(version);
+                }
             }
             Key::ClearSubject(owner) => {
-                let is_cleared =
-                    |one: &&Arc<Version>| one.is_deleted && names::covers(owner, &one.subject);
+                let is_cleared = |version: &&Arc<Version>| {
+                    version.is_deleted && names::covers(owner, &version.subject)
+                };
                 let cleared: Vec<_> = self.all().filter(is_cleared).cloned().collect();
                 for version in cleared {
                     self.forget(&version.subject, version.number);
+                    // The version's own record is still in the topic, and needs a tombstone.
                     self.leftovers.insert(Key::Schema(version.subject.clone(), version.number));
                 }
             }
-            Key::HighestId(context) => self.take_id(context, records::required(&value, "id")?),
+            Key::HighestId(context) => self.reserve_id(context, records::required(&value, "id")?),
             Key::Comparison(cluster) => {
                 self.comparisons.insert(cluster.clone(), Arc::new(Comparison::read(&value)?));
             }
@@ -166,21 +180,29 @@ impl State {
         Ok(())
     }
 
-    /// Applies a tombstone.
+    /// Applies a tombstone whose key is serialized as `raw`. If the key has live records in other
+    /// spellings, it becomes a leftover that needs further tombstones.
     fn remove(&mut self, key: &Key, raw: &[u8]) {
         match key {
             Key::Schema(subject, number) => self.forget(subject, *number),
-            Key::Config(subject) => drop(self.settings.remove(subject)),
+            Key::Config(subject) => {
+                self.settings.remove(subject);
+            }
             Key::Mode(subject) => {
                 self.modes.remove(subject);
             }
-            Key::Context(context) => drop(self.contexts.remove(context)),
-            Key::Comparison(cluster) => drop(self.comparisons.remove(cluster)),
+            Key::Context(context) => {
+                self.contexts.remove(context);
+            }
+            Key::Comparison(cluster) => {
+                self.comparisons.remove(cluster);
+            }
             _ => return,
         }
         self.bytes -= self.weights.remove(key).unwrap_or(0);
+
         let Some(spellings) = self.spellings.get_mut(key) else { return };
-        spellings.retain(|known| **known != *raw);
+        spellings.retain(|spelling| **spelling != *raw);
         if spellings.is_empty() {
             self.spellings.remove(key);
             self.leftovers.remove(key);
@@ -189,6 +211,8 @@ impl State {
         }
     }
 
+    /// Notes that the topic has a live record whose key is serialized as `raw`. If the state has
+    /// nothing under `key`, that record is a leftover.
     fn note_spelling(&mut self, key: Key, raw: &[u8]) {
         let is_set = match &key {
             Key::Schema(subject, number) => self.version(subject, *number, true).is_some(),
@@ -201,12 +225,13 @@ impl State {
             self.leftovers.insert(key.clone());
         }
         let spellings = self.spellings.entry(key).or_insert_with(|| Vec::with_capacity(1));
-        if !spellings.iter().any(|known| **known == *raw) {
+        if !spellings.iter().any(|spelling| **spelling == *raw) {
             spellings.push(raw.into());
         }
     }
 
-    pub(super) fn take_id(&mut self, context: &str, id: i32) {
+    /// Makes sure that `id` is never assigned in `context`.
+    pub(super) fn reserve_id(&mut self, context: &str, id: i32) {
         if id > self.highest_id(context) {
             self.highest_ids.insert(context.to_owned(), id);
         }
@@ -215,9 +240,10 @@ impl State {
     /// Makes `name` an alias of `subject`, in a state that no topic backs.
     pub(super) fn insert_alias(&mut self, name: String, subject: String) {
         let fields = Object::from_iter([("alias".to_owned(), subject.into())]);
-        self.settings.insert(name, Arc::new(Settings::of_record(fields)));
+        self.settings.insert(name, Arc::new(Settings::from_record(fields)));
     }
 
+    /// Adds a version to all indexes, in place of any with the same subject and number.
     pub(super) fn insert(&mut self, version: Version) {
         self.forget(&version.subject, version.number);
         let version = Arc::new(version);
@@ -227,8 +253,8 @@ impl State {
     }
 
     fn forget(&mut self, subject: &str, number: i32) {
-        let known = self.version(subject, number, true).filter(|known| known.number == number);
-        let Some(version) = known.cloned() else { return };
+        let stored = self.version(subject, number, true).filter(|version| version.number == number);
+        let Some(version) = stored.cloned() else { return };
         remove_from(&mut self.subjects, &version.subject, &version);
         remove_from(&mut self.ids, &version.id, &version);
         remove_from(&mut self.guids, &version.guid, &version);
@@ -238,13 +264,14 @@ impl State {
     /// because readers compare parsed keys and take the last record.
     pub(super) fn records_for(&self, key: &Key, value: Option<Value>) -> Vec<Record> {
         let value = value.map(|value| Record {
-            key: key.spelled(),
+            key: key.to_bytes(),
             value: Some(value.to_string().into_bytes()),
         });
         let is_replaced = |raw: &[u8]| value.as_ref().is_some_and(|record| record.key == raw);
-        let known = self.spellings.get(key).into_iter().flatten().filter(|raw| !is_replaced(raw));
+        let other_spellings =
+            self.spellings.get(key).into_iter().flatten().filter(|raw| !is_replaced(raw));
         let mut records: Vec<_> =
-            known.map(|raw| Record { key: raw.to_vec(), value: None }).collect();
+            other_spellings.map(|raw| Record { key: raw.to_vec(), value: None }).collect();
         records.extend(value);
         records
     }
@@ -268,6 +295,7 @@ impl State {
             }
             tombstones.extend(records);
         }
+
         let ids = contexts.into_iter().flat_map(|context| self.records_for_highest_id(context));
         ids.chain(tombstones).collect()
     }
@@ -291,13 +319,13 @@ impl State {
 
     /// Interns these names. Names that no version uses any more are dropped.
     pub(super) fn shared(&self, names: RecordNames) -> Arc<RecordNames> {
-        let mut all = self.record_names.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = all.get(&names) {
-            return known.clone();
+        let mut interned = self.record_names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(existing) = interned.get(&names) {
+            return existing.clone();
         }
-        all.retain(|known| Arc::strong_count(known) > 1);
+        interned.retain(|existing| Arc::strong_count(existing) > 1);
         let names = Arc::new(names);
-        all.insert(names.clone());
+        interned.insert(names.clone());
         names
     }
 
@@ -311,13 +339,19 @@ impl State {
         self.subjects.iter().map(|(name, versions)| (&**name, versions.as_slice()))
     }
 
+    /// The names of all subjects, followed by those of all aliases.
+    pub(super) fn subject_and_alias_names(&self) -> impl Iterator<Item = &str> {
+        self.subjects().map(|(name, _)| name).chain(self.aliases().map(|(name, _)| name))
+    }
+
+    /// The versions of all subjects, with the soft-deleted ones.
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Version>> {
         self.subjects().flat_map(|(_, versions)| versions)
     }
 
     /// The versions of a subject, oldest first, with the softly deleted ones.
     pub(super) fn versions(&self, subject: &str) -> &[Arc<Version>] {
-        listed(self.subjects.get(subject))
+        as_slice_or_empty(self.subjects.get(subject))
     }
 
     /// The list of a subject's versions. While it is held, any change of the subject makes another list.
@@ -325,6 +359,7 @@ impl State {
         self.subjects.get(subject)
     }
 
+    /// The versions of a subject that are not deleted, oldest first.
     pub(super) fn live(
         &self,
         subject: &str,
@@ -347,17 +382,18 @@ impl State {
             return self.live(subject).next_back();
         }
         let versions = self.versions(subject);
-        let found = &versions[versions.binary_search_by_key(&number, |one| one.number).ok()?];
-        Some(found).filter(|version| with_deleted || !version.is_deleted)
+        let version =
+            &versions[versions.binary_search_by_key(&number, |version| version.number).ok()?];
+        (with_deleted || !version.is_deleted).then_some(version)
     }
 
     /// The versions with this id, in all contexts.
     pub(super) fn with_id(&self, id: i32) -> &[Arc<Version>] {
-        listed(self.ids.get(&id))
+        as_slice_or_empty(self.ids.get(&id))
     }
 
     pub(super) fn with_guid(&self, guid: &Hash) -> &[Arc<Version>] {
-        listed(self.guids.get(guid))
+        as_slice_or_empty(self.guids.get(guid))
     }
 
     pub(super) fn highest_id(&self, context: &str) -> i32 {
@@ -367,27 +403,32 @@ impl State {
     /// The versions that reference `subject`, each with the referenced version number.
     pub(super) fn referrers<'a>(&'a self, subject: &str) -> Vec<(&'a Arc<Version>, i32)> {
         let (_, bare) = names::split(subject);
-        let mut found = Vec::new();
+        let mut referrers = Vec::new();
         for version in self.all() {
-            let alike = version.content.references.iter().filter(|it| it.subject.ends_with(bare));
-            let meant = alike.filter(|it| it.subject_from(&version.subject) == subject);
-            found.extend(meant.map(|reference| (version, reference.version)));
-        }
-        found
-    }
-
-    /// The subjects in `left`, and all that any of their versions references, at any depth.
-    pub(super) fn with_references(&self, mut left: Vec<String>) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
-        while let Some(subject) = left.pop() {
-            if !found.contains(&subject) {
-                let references =
-                    self.versions(&subject).iter().flat_map(|it| &it.content.references);
-                left.extend(references.map(|reference| reference.subject_from(&subject)));
-                found.insert(subject);
+            for reference in &version.content.references {
+                // The first test only saves the allocation of the second.
+                if reference.subject.ends_with(bare)
+                    && reference.subject_from(&version.subject) == subject
+                {
+                    referrers.push((version, reference.version));
+                }
             }
         }
-        found
+        referrers
+    }
+
+    /// The subjects in `to_visit`, and all that any of their versions references, at any depth.
+    pub(super) fn with_references(&self, mut to_visit: Vec<String>) -> BTreeSet<String> {
+        let mut subjects = BTreeSet::new();
+        while let Some(subject) = to_visit.pop() {
+            if !subjects.contains(&subject) {
+                let references =
+                    self.versions(&subject).iter().flat_map(|version| &version.content.references);
+                to_visit.extend(references.map(|reference| reference.subject_from(&subject)));
+                subjects.insert(subject);
+            }
+        }
+        subjects
     }
 
     /// `subject`, and all subjects of which any version references it, at any depth.
@@ -399,13 +440,14 @@ impl State {
                 referrers.entry(referenced).or_default().push(&*version.subject);
             }
         }
-        let mut found = BTreeSet::new();
-        let mut left = vec![subject];
-        while let Some(next) = left.pop() {
-            found.insert(next);
-            left.extend(referrers.remove(next).unwrap_or_default());
+
+        let mut subjects = BTreeSet::new();
+        let mut to_visit = vec![subject];
+        while let Some(next) = to_visit.pop() {
+            subjects.insert(next);
+            to_visit.extend(referrers.remove(next).unwrap_or_default());
         }
-        found
+        subjects
     }
 
     /// The contexts, the default one first.
@@ -422,15 +464,20 @@ impl State {
     pub(super) fn settings_in_effect(&self, owner: &str, default_level: &str) -> Settings {
         let mut settings = self.own_settings(owner).cloned().unwrap_or_default();
         for wider in [&names::join(names::context_of(owner), ""), GLOBAL] {
-            self.own_settings(wider).into_iter().for_each(|wider| settings.inherit(wider));
+            if let Some(wider_settings) = self.own_settings(wider) {
+                settings.inherit(wider_settings);
+            }
         }
         settings.or_level(default_level)
     }
 
     /// The subject that requests for this name go to.
     pub(super) fn unaliased(&self, subject: String) -> String {
-        let settings = self.own_settings(&subject).filter(|_| !names::split(&subject).1.is_empty());
-        match settings.and_then(|settings| settings.text("alias")) {
+        // Only a subject can have an alias, not a context.
+        if names::split(&subject).1.is_empty() {
+            return subject;
+        }
+        match self.own_settings(&subject).and_then(|settings| settings.text("alias")) {
             Some(alias) => names::within(names::context_of(&subject), alias),
             None => subject,
         }
@@ -450,6 +497,8 @@ impl State {
         self.modes.keys().map(String::as_str)
     }
 
+    /// The mode of a subject or a context: its own, else its context's, else that of all contexts.
+    /// `READONLY_OVERRIDE` as the registry's mode wins over all of these.
     pub(super) fn mode_in_effect(&self, owner: &str) -> Mode {
         let first = |owners: &[&str]| owners.iter().find_map(|owner| self.own_mode(owner));
         let overriding = first(&["", GLOBAL]).filter(|mode| *mode == Mode::ReadOnlyOverride);

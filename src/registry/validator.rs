@@ -67,7 +67,6 @@ pub struct Validator<'a> {
 impl<'a> Validator<'a> {
     /// A check of keys or of values that are written to `topic`.
     pub fn new(state: &'a State, topic: &'a str, is_key: bool, strategy: Strategy) -> Self {
-        let (accepted, unparsed) = Default::default();
         Self {
             state,
             topic,
@@ -75,9 +74,9 @@ impl<'a> Validator<'a> {
             strategy,
             context: names::DEFAULT,
             last: None,
-            accepted,
+            accepted: Vec::new(),
             has_missed: false,
-            unparsed,
+            unparsed: Unparsed::default(),
         }
     }
 
@@ -96,10 +95,11 @@ impl<'a> Validator<'a> {
         if start.is_some() && start == self.last.as_ref() {
             return Ok(());
         }
-        self.check_other(header, data)
+        self.check_uncached(header, data)
     }
 
-    fn check_other(&mut self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
+    /// Validates data whose id is not the last accepted one, and remembers the id if it is valid.
+    fn check_uncached(&mut self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
         let bytes = header.unwrap_or(data);
         if self.accepted.iter().any(|prefix| bytes.starts_with(prefix)) {
             return Ok(());
@@ -116,7 +116,9 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    /// Validates the frame's schema id. Returns the prefix bytes that decided the result, for caching, and the version.
+    /// Checks that the frame's schema id is registered under the subject that the strategy gives.
+    /// `side` is `key` or `value`. Returns the leading bytes that decided the result, for caching,
+    /// and the version.
     pub(super) fn check_frame(
         &mut self,
         frame: &Frame<'_>,
@@ -128,43 +130,44 @@ impl<'a> Validator<'a> {
             SchemaId::Id(id) => (state.with_id(id), [&[0][..], &id.to_be_bytes()].concat()),
             SchemaId::Guid(guid) => (state.with_guid(&guid), [&[1][..], &guid].concat()),
         };
-        let (subject, named) = if self.strategy == Strategy::Topic {
+
+        // `name_source` is the version that has supplied the record's name, if the strategy needs
+        // one.
+        let (subject, name_source) = if self.strategy == Strategy::Topic {
             (format!("{topic}-{side}"), None)
         } else {
-            let holder = holders.iter().find(|one| one.context() == self.context);
+            let holder = holders.iter().find(|holder| holder.context() == self.context);
             let Some(version) = holder.or(holders.first()) else {
                 return Err(self.miss(frame.id, "is not registered".to_owned()));
             };
             let name = self.record_name(frame, version, &mut prefix)?;
-            (
-                if self.strategy == Strategy::Record { name } else { format!("{topic}-{name}") },
-                Some(version),
-            )
+            let subject =
+                if self.strategy == Strategy::Record { name } else { format!("{topic}-{name}") };
+            (subject, Some(version))
         };
         let subject = match state.unaliased(subject.clone()) {
             same if same == subject => names::join(self.context, &same),
             other => other,
         };
-        match holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
-            // An alias may lead into a context where the id means a different schema than the one that supplied the
-            // record name.
-            Ok(at)
-                if named.is_none_or(|named| {
-                    named.context() == holders[at].context() || named.guid == holders[at].guid
-                }) =>
-            {
-                Ok((prefix, &holders[at]))
-            }
-            _ => {
-                // The producer may have no right to the schema's name, or to the target of an alias.
-                let subject = match self.strategy {
-                    Strategy::Topic => format!("{topic}-{side}"),
-                    Strategy::Record => "<record name>".to_owned(),
-                    Strategy::TopicRecord => format!("{topic}-<record name>"),
-                };
-                Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))
+
+        if let Ok(index) = holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
+            // An alias may lead into a context where the id means a different schema than the one
+            // that supplied the record name.
+            let version = &holders[index];
+            if name_source.is_none_or(|source| {
+                source.context() == version.context() || source.guid == version.guid
+            }) {
+                return Ok((prefix, version));
             }
         }
+
+        // The producer may have no right to the schema's name, or to the target of an alias.
+        let subject = match self.strategy {
+            Strategy::Topic => format!("{topic}-{side}"),
+            Strategy::Record => "<record name>".to_owned(),
+            Strategy::TopicRecord => format!("{topic}-<record name>"),
+        };
+        Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))
     }
 
     /// The full name of the record. For Protobuf it depends on the indexes behind the id, so `prefix` gets them.
@@ -174,18 +177,19 @@ impl<'a> Validator<'a> {
         version: &Arc<Version>,
         prefix: &mut Vec<u8>,
     ) -> Result<String, String> {
-        let Some(known) = version.record_names.get() else {
+        let Some(record_names) = version.record_names.get() else {
             self.unparsed.0.insert((version.subject.clone(), version.number), version.clone());
             return Err("its schema is not loaded yet".to_owned());
         };
-        let known = known.as_ref().ok_or("its schema cannot be parsed")?;
-        let (indexes, _) = frame.payload(known.format).map_err(|error| error.message)?;
+        let record_names = record_names.as_ref().ok_or("its schema cannot be parsed")?;
+        let (indexes, _) = frame.payload(record_names.format).map_err(|error| error.message)?;
         prefix.clear();
-        framing::write_prefix(frame.id, known.format, &indexes, prefix);
+        framing::write_prefix(frame.id, record_names.format, &indexes, prefix);
         let unnamed = "its schema names no record, which the subject name strategy needs";
-        known.get(&indexes).ok_or_else(|| unnamed.to_owned())
+        record_names.get(&indexes).ok_or_else(|| unnamed.to_owned())
     }
 
+    /// Notes that a newer state might know `id`, and returns the message for the producer.
     fn miss(&mut self, id: SchemaId, why: String) -> String {
         self.has_missed = true;
         match id {

@@ -27,7 +27,7 @@ pub struct TopicSchemas<'a> {
 
 /// A schema of a topic.
 pub struct TopicSchema {
-    /// Its id.
+    /// The schema id, in the context where the schema was found.
     pub id: i32,
     /// The schema, or the reason why it cannot be parsed.
     pub parsed: Result<Schema, String>,
@@ -72,21 +72,28 @@ impl<'a> TopicSchemas<'a> {
     /// The reason why the id names no schema of this topic. That takes little time, and parsing may take long.
     pub fn find(&self, frame: &Frame<'_>) -> Result<TopicSchema, Unusable> {
         let masks = &Masks::default();
-        let own = self.side(masks, Strategy::Topic);
-        let by = |strategy| Some((self.side(masks, strategy).version(frame).ok()?.1, strategy));
-        let may_come = self.origin.is_some_and(|it| it.progress != Progress::Stopped)
-            || self.state.mode_in_effect(&own.own_subject()).imports();
+        let by_topic = self.side(masks, Strategy::Topic);
+        let version_by =
+            |strategy| Some((self.side(masks, strategy).version(frame).ok()?.1, strategy));
+        let may_come = self.origin.is_some_and(|origin| origin.progress != Progress::Stopped)
+            || self.state.mode_in_effect(&by_topic.own_subject()).imports();
         let unusable = if may_come { Unusable::NotYet } else { Unusable::Never };
-        let (version, strategy) = match own.version(frame) {
+
+        let (version, strategy) = match by_topic.version(frame) {
             Ok((_, version)) => (version, Strategy::Topic),
-            Err((why, _)) => {
-                by(Strategy::TopicRecord).or_else(|| by(Strategy::Record)).ok_or(unusable(why))?
-            }
+            Err((why, _)) => version_by(Strategy::TopicRecord)
+                .or_else(|| version_by(Strategy::Record))
+                .ok_or(unusable(why))?,
         };
         let by_number = matches!(frame.id, SchemaId::Id(_)).then_some(&**version);
-        own.check_origin(by_number, &own.family(&[version])).map_err(unusable)?;
-        let has_rival = own.meanings(version).iter().any(|it| it.content != version.content);
-        let is_strangers = strategy == Strategy::Record && self.strategy != strategy;
-        Ok(self.parse(version, by_number.is_some() && (has_rival || is_strangers)))
+        by_topic.check_origin(by_number, &by_topic.family(&[version])).map_err(unusable)?;
+
+        // A number is a guess if it means another schema in another context, or if it was found
+        // only by the record's name, which any topic may use, although the topic has another
+        // strategy.
+        let has_rival =
+            by_topic.meanings(version).iter().any(|other| other.content != version.content);
+        let is_unrelated = strategy == Strategy::Record && self.strategy != strategy;
+        Ok(self.parse(version, by_number.is_some() && (has_rival || is_unrelated)))
     }
 }

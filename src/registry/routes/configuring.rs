@@ -6,14 +6,17 @@ use super::{Call, Need, deleting};
 use crate::fault::Fault;
 use crate::json::{self, Object};
 use crate::names::{self, GLOBAL};
-use crate::records::{Key, value_of};
+use crate::records::{Key, settings_value};
 use crate::settings::{Mode, Settings, unknown};
 
+/// Answers a request for `/config` or `/mode`, as `kind` says. An empty `name` is the whole
+/// registry.
 pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value, Fault> {
     let method = call.request.method.as_str();
     let owner = call.target.name(name);
     call.need(if method == "GET" { Need::Read } else { Need::Configure }, &owner)?;
     let inherits = call.target.flag("defaultToGlobal") || matches!(owner.as_str(), "" | GLOBAL);
+
     match (kind, method) {
         ("config", "GET") if inherits => Ok(json!(call.settings(&owner).fields())),
         ("config", "GET") => own_settings(call, &owner).ok_or_else(|| {
@@ -37,14 +40,16 @@ pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value
 
 /// The settings stored for this subject or context itself, plus the effective compatibility level.
 fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
-    let own = call
-        .state
-        .own_settings(owner)
-        .cloned()
-        .or_else(|| matches!(owner, "" | GLOBAL).then(Settings::default))?;
-    Some(json!(own.or_level(call.settings(owner).level()).fields()))
+    let settings = match call.state.own_settings(owner) {
+        Some(settings) => settings.clone(),
+        None if matches!(owner, "" | GLOBAL) => Settings::default(),
+        None => return None,
+    };
+    Some(json!(settings.or_level(call.settings(owner).level()).fields()))
 }
 
+/// Applies a PUT to the owner's settings. Changing an alias needs the right to the masked tags that
+/// depend on the subject.
 fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     let mut settings = call.state.own_settings(&owner).cloned().unwrap_or_default();
     let body = call.body()?;
@@ -55,6 +60,7 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     {
         return Err(Fault::new(422, "Only a subject can have an alias"));
     }
+
     names::check(&owner, false)?;
     call.check_writable(&owner)?;
     // An alias redirects the subject's producers, and the validation of its topic, so it needs read permission on its
@@ -62,10 +68,11 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     if let Some(alias) = settings.text("alias") {
         call.need(Need::Read, &names::within(names::context_of(&owner), alias))?;
     }
-    if settings.text("alias") != call.state.own_settings(&owner).and_then(|own| own.text("alias")) {
+    if settings.text("alias") != call.state.own_settings(&owner).and_then(|old| old.text("alias")) {
         call.need_unmask(&owner)?;
     }
-    let value = value_of(&owner, settings.fields().clone());
+
+    let value = settings_value(&owner, settings.fields().clone());
     call.write(&Key::Config(owner), Some(value));
     Ok(settings.as_sent())
 }
@@ -80,6 +87,8 @@ fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     Ok(former)
 }
 
+/// Sets the owner's mode, or removes it if the body names none. Without `force=true`, import mode
+/// can begin only if the owner has no live versions.
 fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     names::check(&owner, false)?;
     let body = call.body()?;
@@ -97,28 +106,32 @@ fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     if mode == Mode::Forward && owner != GLOBAL {
         return Err(Fault::new(42204, "Forward mode only supported on global level"));
     }
+
     let state = call.state;
     let begins_import = mode == Mode::Import && state.mode_in_effect(&owner) != Mode::Import;
     if begins_import && !call.target.flag("force") {
         let present: Vec<_> =
-            state.all().filter(|one| names::covers(&owner, &one.subject)).collect();
+            state.all().filter(|version| names::covers(&owner, &version.subject)).collect();
         if present.iter().any(|version| !version.is_deleted) {
             return Err(Fault::not_permitted(
                 "Cannot import since found existing subjects: delete them, or set force=true",
             ));
         }
         // Entering import mode erases softly deleted versions, which would conflict with the import.
-        present.iter().try_for_each(|version| call.need(Need::Delete, &version.subject))?;
+        for version in &present {
+            call.need(Need::Delete, &version.subject)?;
+        }
         deleting::check_unreferenced(call, &present, true)?;
         deleting::erase(call, &present)?;
     }
+
     let fields = Object::from_iter([("mode".to_owned(), json!(mode.name()))]);
-    let value = value_of(&owner, fields.clone());
+    let value = settings_value(&owner, fields.clone());
     call.write(&Key::Mode(owner), Some(value));
     Ok(fields.into())
 }
 
-/// With `recursive` a context loses the modes of its subjects too.
+/// Removes the owner's mode. With `recursive=true` a context loses the modes of its subjects too.
 fn delete_mode(call: &mut Call<'_>, owner: &str) -> Result<Value, Fault> {
     let state = call.state;
     let is_recursive = call.target.flag("recursive");

@@ -10,14 +10,15 @@ use super::registering::IMPORTED_ID_MAX;
 use super::{Call, Need};
 use crate::content::Version;
 use crate::fault::Fault;
-use crate::records::{self, Key, value_of, version_value};
+use crate::records::{self, Key, settings_value, version_value};
 use crate::request::Request;
 use crate::sources::Comparison;
 use crate::state::State;
 use crate::{json, names};
 use vltava_schemas::TEXT_BYTES_MAX;
 
-/// Whether `state` lacks the version. The error names the conflict that keeps it out.
+/// Returns whether `state` lacks `version`. Fails if the version cannot be stored there, because
+/// its id, its guid or its number means something else.
 fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     let id = version.id;
     let number = version.number;
@@ -27,17 +28,20 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     if state.with_id(id).iter().any(is_rival) {
         return Err(format!("Conflict: the id {id} belongs to another schema here"));
     }
+
     // A schema record may state its own guid, which consumers also use to find the schema.
-    let is_known = || state.version(&version.subject, number, true).is_some();
-    let namesake = state.with_guid(&version.guid).first();
-    if namesake.is_some_and(|other| other.content.text != version.content.text) && !is_known() {
+    let stored = state.version(&version.subject, number, true);
+    let same_guid = state.with_guid(&version.guid).first();
+    if same_guid.is_some_and(|other| other.content.text != version.content.text) && stored.is_none()
+    {
         return Err(format!("Conflict: the guid of id {id} belongs to another schema here"));
     }
-    match state.version(&version.subject, number, true).map(|known| known.id) {
-        Some(known) if known != id => {
-            Err(format!("Conflict: version {number} has the id {known} here, not {id}"))
+
+    match stored.map(|stored| stored.id) {
+        Some(stored_id) if stored_id != id => {
+            Err(format!("Conflict: version {number} has the id {stored_id} here, not {id}"))
         }
-        known => Ok(known.is_none()),
+        stored_id => Ok(stored_id.is_none()),
     }
 }
 
@@ -68,10 +72,11 @@ impl State {
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (&'a str, Result<Option<Request>, String>)> {
-        let mut all: Vec<_> = self.all().collect();
-        all.sort_by_key(|version| version.id);
-        let versions =
-            all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)));
+        let mut by_id: Vec<_> = self.all().collect();
+        by_id.sort_by_key(|version| version.id);
+        let versions = by_id
+            .into_iter()
+            .map(move |version| (&*version.subject, self.copy_for(other, version)));
         // An alias into another context decides where the schema ids in a topic's records are resolved.
         let aliases =
             self.aliases().filter(|(name, to)| names::context_of(name) != names::context_of(to));
@@ -87,12 +92,12 @@ impl State {
 
     /// Like [`Self::incomplete_in`], for the versions that `other` cannot take.
     pub fn conflicts_in(&self, other: &Self) -> BTreeSet<String> {
-        self.with_users(
-            self.copies_for(other).filter(|it| it.1.is_err()).map(|it| it.0.to_owned()).collect(),
-        )
+        let conflicts = self.copies_for(other).filter(|(_, step)| step.is_err());
+        self.with_users(conflicts.map(|(subject, _)| subject.to_owned()).collect())
     }
 
-    fn with_users(&self, mut open: Vec<String>) -> BTreeSet<String> {
+    /// The subjects in `to_visit`, and all that reference them or are their aliases, at any depth.
+    fn with_users(&self, mut to_visit: Vec<String>) -> BTreeSet<String> {
         let mut referrers: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for version in self.all() {
             for reference in &version.content.references {
@@ -103,14 +108,17 @@ impl State {
         for (name, to) in self.aliases() {
             referrers.entry(to).or_default().push(name.to_owned());
         }
-        let mut found = BTreeSet::new();
-        while let Some(subject) = open.pop() {
-            open.extend(referrers.remove(&subject).unwrap_or_default());
-            found.insert(subject);
+
+        let mut subjects = BTreeSet::new();
+        while let Some(subject) = to_visit.pop() {
+            to_visit.extend(referrers.remove(&subject).unwrap_or_default());
+            subjects.insert(subject);
         }
-        found
+        subjects
     }
 
+    /// Returns the request that stores `version` in `other`, or `None` if it is there. Fails on a
+    /// conflict, also in a version that it references.
     fn copy_for(&self, other: &Self, version: &Version) -> Result<Option<Request>, String> {
         if !lacks(other, version)? {
             return Ok(None);
@@ -136,30 +144,33 @@ pub(super) fn list(call: &Call<'_>) -> Value {
     let versions = call
         .state
         .subjects()
-        .filter(|it| is_seen(it.0))
-        .flat_map(|it| it.1)
-        .map(|it| (Key::Schema(it.subject.clone(), it.number), version_value(it)));
+        .filter(|(subject, _)| is_seen(subject))
+        .flat_map(|(_, versions)| versions)
+        .map(|version| {
+            (Key::Schema(version.subject.clone(), version.number), version_value(version))
+        });
     let aliases =
         call.state.aliases().filter(|(name, to)| is_seen(name) && is_seen(to)).map(|(name, to)| {
             let (context, bare) = names::split(&to);
             (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
         });
     let record = |(key, value): (Key, Value)| {
-        json!([String::from_utf8_lossy(&key.spelled()), value.to_string()])
+        json!([String::from_utf8_lossy(&key.to_bytes()), value.to_string()])
     };
     versions.chain(aliases).map(record).collect()
 }
 
+/// Makes `name` an alias, and keeps its other settings. Does nothing if it is that alias already.
 fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, Fault> {
     let subject = names::within(names::context_of(&name), alias);
     call.need(Need::Configure, &name)?;
     call.need(Need::Read, &subject)?;
     if copy_alias(call.state, &name, &subject).map_err(|why| Fault::new(409, why))?.is_some() {
         call.need_unmask(&name)?;
-        let own = call.state.own_settings(&name);
-        let mut fields = own.map(|own| own.fields().clone()).unwrap_or_default();
+        let settings = call.state.own_settings(&name);
+        let mut fields = settings.map(|settings| settings.fields().clone()).unwrap_or_default();
         fields.insert("alias".to_owned(), alias.into());
-        let value = value_of(&name, fields);
+        let value = settings_value(&name, fields);
         call.write(&Key::Config(name), Some(value));
     }
     Ok(json!({"alias": alias}))
@@ -177,9 +188,10 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     if let Some(alias) = json::text(&body, "alias")? {
         return store_alias(call, subject, &alias);
     }
+
     let subject: Arc<str> = subject.into();
     let number = records::required(&body, "version")?;
-    let version = records::read_version((&subject, number), &body, 0)?;
+    let version = records::read_version(&subject, number, &body, 0)?;
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
         return Err(Fault::not_permitted("The id or the number of the version is out of range"));
     }
@@ -193,9 +205,10 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
             return Err(Fault::invalid_schema(format!("its reference '{used}' is missing")));
         }
     }
+
     if lacks(state, &version).map_err(|why| Fault::new(409, why))? {
         let context = version.context();
-        if state.contexts().all(|known| known != context) {
+        if state.contexts().all(|existing| existing != context) {
             let value = json!({"tenant": "default", "context": context});
             call.write(&Key::Context(context.to_owned()), Some(value));
         }
@@ -215,8 +228,9 @@ pub(super) fn comparison(call: &mut Call<'_>, cluster: &str) -> Result<Value, Fa
         call.write(&key, Some(merged.to_json()));
         return Ok(json!({}));
     }
+
     let unknown = || Fault::new(404, "This registry was not compared with that of this cluster");
-    let known = state.comparisons.get(cluster).ok_or_else(unknown)?;
+    let stored = state.comparisons.get(cluster).ok_or_else(unknown)?;
     if call.request.method == "DELETE" {
         if !state.subjects().all(|(name, _)| call.rights.may_unmask(names::split(name).1)) {
             let why =
@@ -225,5 +239,5 @@ pub(super) fn comparison(call: &mut Call<'_>, cluster: &str) -> Result<Value, Fa
         }
         call.write(&key, None);
     }
-    Ok(known.to_json())
+    Ok(stored.to_json())
 }

@@ -13,22 +13,26 @@ use crate::names;
 use crate::records::{Key, version_value};
 use crate::request::Answer;
 
+/// Deletes all versions of a subject softly, or with `permanent=true` for good, which requires that
+/// they are all soft-deleted. Returns their numbers.
 pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     let state = call.state;
     let subject = call.subject(name, Need::Delete)?;
     let is_permanent = call.target.flag("permanent");
-    let all = state.versions(&subject);
+    let versions = state.versions(&subject);
     let live = state.live(&subject).collect::<Vec<_>>();
-    let highest = all.last().ok_or_else(|| Fault::no_subject(&subject))?.number;
+    let highest = versions.last().ok_or_else(|| Fault::no_subject(&subject))?.number;
     if !is_permanent && live.is_empty() {
         let why = format!(
             "Subject '{subject}' was soft deleted. Set permanent=true to delete it for good"
         );
         return Err(Fault::new(40404, why));
     }
+
     call.check_writable(&subject)?;
-    let gone = if is_permanent { all.iter().collect() } else { live.clone() };
+    let gone = if is_permanent { versions.iter().collect() } else { live.clone() };
     check_unreferenced(call, &gone, is_permanent)?;
+
     if !is_permanent {
         // Compaction keeps only the subject's latest deletion record, so it must also cover the versions of the
         // previous one.
@@ -46,6 +50,8 @@ pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     Ok(gone.iter().map(|version| version.number).collect())
 }
 
+/// Deletes a version softly, or with `permanent=true` for good, which requires that it is
+/// soft-deleted. A subject's settings are deleted with its last version.
 pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
     let state = call.state;
     let subject = call.subject(name, Need::Delete)?;
@@ -59,8 +65,10 @@ pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<V
         let why = format!("{named} was soft deleted. Set permanent=true to delete it for good");
         return Err(Fault::new(40406, why));
     }
+
     call.check_writable(&subject)?;
     check_unreferenced(call, &[version], is_permanent)?;
+
     if !is_permanent {
         let key = Key::Schema(version.subject.clone(), version.number);
         call.write(&key, Some(version_value(&version.deleted())));
@@ -94,25 +102,31 @@ pub(super) fn check_unreferenced(
     gone: &[&Arc<Version>],
     is_permanent: bool,
 ) -> Result<(), Fault> {
-    let places: BTreeSet<_> = gone.iter().map(|one| (&*one.subject, one.number)).collect();
-    let staying = call.state.all().filter(|one| !places.contains(&(&*one.subject, one.number)));
-    for referrer in staying.filter(|one| is_permanent || !one.is_deleted) {
+    let deleted_keys: BTreeSet<_> =
+        gone.iter().map(|version| (&*version.subject, version.number)).collect();
+    let staying = call
+        .state
+        .all()
+        .filter(|version| !deleted_keys.contains(&(&*version.subject, version.number)));
+    for referrer in staying.filter(|version| is_permanent || !version.is_deleted) {
         for reference in &referrer.content.references {
             let subject = reference.subject_from(&referrer.subject);
             let number = reference.version;
-            if places.contains(&(subject.as_str(), number)) {
-                let first = if call.rights.sees(&referrer.subject) {
-                    format!("the schema with the id {}", referrer.id)
-                } else {
-                    "the schemas that refer to it".to_owned()
-                };
-                return Err(Fault::new(
-                    42206,
-                    format!(
-                        "One or more references exist to the schema {{subject={subject},version={number}}}: delete {first} first"
-                    ),
-                ));
+            if !deleted_keys.contains(&(subject.as_str(), number)) {
+                continue;
             }
+
+            let first = if call.rights.sees(&referrer.subject) {
+                format!("the schema with the id {}", referrer.id)
+            } else {
+                "the schemas that refer to it".to_owned()
+            };
+            return Err(Fault::new(
+                42206,
+                format!(
+                    "One or more references exist to the schema {{subject={subject},version={number}}}: delete {first} first"
+                ),
+            ));
         }
     }
     Ok(())
@@ -121,7 +135,10 @@ pub(super) fn check_unreferenced(
 /// Deletes versions for good.
 pub(super) fn erase(call: &mut Call<'_>, gone: &[&Arc<Version>]) -> Result<(), Fault> {
     let subjects: BTreeSet<_> = gone.iter().map(|version| &*version.subject).collect();
-    subjects.into_iter().try_for_each(|subject| call.need_unmask(subject))?;
+    for subject in subjects {
+        call.need_unmask(subject)?;
+    }
+
     for context in gone.iter().map(|version| version.context()).collect::<BTreeSet<_>>() {
         keep_highest_id(call, context);
     }

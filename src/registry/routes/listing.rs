@@ -29,68 +29,77 @@ fn is_wanted(call: &Call<'_>, is_deleted: bool) -> bool {
 pub(super) fn subjects(call: &Call<'_>) -> Result<Value, Fault> {
     let everywhere = if call.target.context.is_none() { ":*:" } else { "" };
     let prefix = call.target.name(call.target.values("subjectPrefix").next().unwrap_or(everywhere));
-    let found = call.state.subjects().filter(|(name, versions)| {
+    let matching = call.state.subjects().filter(|(name, versions)| {
         names::has_prefix(name, &prefix)
             && is_wanted(call, versions.iter().all(|version| version.is_deleted))
             && call.rights.sees(name)
     });
-    Ok(call.target.page(found, ALL)?.map(|(name, _)| name).collect())
+    Ok(call.target.page(matching, ALL)?.map(|(name, _)| name).collect())
 }
 
+/// Lists a subject's version numbers. With `deletedAsNegative=true` those of soft-deleted versions
+/// are included, and negative.
 pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     let subject = call.subject(name, Need::Read)?;
     let as_negative = call.target.flag("deletedAsNegative");
     if !call.state.has_subject(&subject, as_negative || is_wanted(call, true)) {
         return Err(Fault::no_subject(&subject));
     }
-    let found = call
-        .state
-        .versions(&subject)
-        .iter()
-        .filter(|one| (one.is_deleted && as_negative) || is_wanted(call, one.is_deleted));
+    let matching = call.state.versions(&subject).iter().filter(|version| {
+        (version.is_deleted && as_negative) || is_wanted(call, version.is_deleted)
+    });
     let sign = |version: &Version| if version.is_deleted && as_negative { -1 } else { 1 };
-    Ok(call.target.page(found, ALL)?.map(|one| i64::from(one.number) * sign(one)).collect())
+    Ok(call
+        .target
+        .page(matching, ALL)?
+        .map(|version| i64::from(version.number) * sign(version))
+        .collect())
 }
 
+/// Lists the versions of all visible subjects that pass the query's filters, as JSON text.
 pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     let prefix = call.target.name(call.target.value("subjectPrefix").unwrap_or_default());
     let mut aliases: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for (name, subject) in call.state.aliases().filter(|_| call.target.flag("aliases")) {
-        if names::has_prefix(name, &prefix) && call.rights.sees(name) {
-            aliases.entry(subject).or_default().push(name);
+    if call.target.flag("aliases") {
+        for (name, subject) in call.state.aliases() {
+            if names::has_prefix(name, &prefix) && call.rights.sees(name) {
+                aliases.entry(subject).or_default().push(name);
+            }
         }
     }
+
     let is_latest_only = call.target.flag("latestOnly");
     let rule_type = call.target.value("ruleType");
     let subjects = call.state.subjects().filter(|(name, _)| {
         (names::has_prefix(name, &prefix) || aliases.contains_key(*name)) && call.rights.sees(name)
     });
-    let found = subjects
+    let matching = subjects
         .flat_map(|(_, versions)| {
             let wanted: Vec<_> =
-                versions.iter().filter(|one| is_wanted(call, one.is_deleted)).collect();
+                versions.iter().filter(|version| is_wanted(call, version.is_deleted)).collect();
             let older = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
             wanted.into_iter().skip(older)
         })
         .filter(|version| {
             rule_type.is_none_or(|kind| {
-                version.content.rules.as_ref().is_some_and(|it| it.has_type(kind))
+                version.content.rules.as_ref().is_some_and(|rules| rules.has_type(kind))
             })
         });
+
     // Built as text: a JSON tree of all schemas would take many times the memory.
     let mut shown = String::from("[");
-    for (count, version) in call.target.page(found, SCHEMAS_MAX)?.enumerate() {
+    for (count, version) in call.target.page(matching, SCHEMAS_MAX)?.enumerate() {
         call.scope.spend(0)?;
-        let mut one = call.show_whole(version)?;
+        let mut entry = call.show_whole(version)?;
         if let Some(names) = aliases.get(&*version.subject) {
-            one["aliases"] = json!(names);
+            entry["aliases"] = json!(names);
         }
-        let one = one.to_string();
-        if shown.len() + one.len() >= SCHEMAS_BYTES_MAX - 1 {
+        let entry = entry.to_string();
+        if shown.len() + entry.len() >= SCHEMAS_BYTES_MAX - 1 {
             let why = format!("The answer is too large: ask with limit={}", count.max(1));
             return Err(Fault::new(422, why));
         }
-        shown.extend([if count > 0 { "," } else { "" }, &one]);
+        shown.extend([if count > 0 { "," } else { "" }, &entry]);
     }
     shown.push(']');
     Ok(shown)
@@ -98,13 +107,13 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
 
 /// The newest version with this id in each subject.
 fn holders<'a>(call: &Call<'a>, id: &str) -> Result<Vec<&'a Arc<Version>>, Fault> {
-    let found = reading::find_id(call, id)?;
-    let all = call.state.with_id(found.id).iter().filter(|version| {
-        version.context() == found.context()
+    let schema = reading::find_id(call, id)?;
+    let visible = call.state.with_id(schema.id).iter().filter(|version| {
+        version.context() == schema.context()
             && is_wanted(call, version.is_deleted)
             && call.rights.sees(&version.subject)
     });
-    let newest: BTreeMap<_, _> = all.map(|version| (&version.subject, version)).collect();
+    let newest: BTreeMap<_, _> = visible.map(|version| (&version.subject, version)).collect();
     Ok(call.target.page(newest.into_values(), ALL)?.collect())
 }
 
@@ -113,7 +122,8 @@ pub(super) fn subjects_of_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> 
 }
 
 pub(super) fn versions_of_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> {
-    let show = |one: &Arc<Version>| json!({"subject": &*one.subject, "version": one.number});
+    let show =
+        |version: &Arc<Version>| json!({"subject": &*version.subject, "version": version.number});
     Ok(holders(call, id)?.into_iter().map(show).collect())
 }
 
@@ -126,14 +136,14 @@ pub(super) fn ids_of_guid(call: &Call<'_>, guid: &str) -> Value {
 
 /// The ids of the schemas that refer to a version.
 pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
-    let version = reading::find_version(call, (name, number), true)?;
-    let found = call
+    let version = reading::find_version(call, name, number, true)?;
+    let matching = call
         .state
         .referrers(&version.subject)
         .into_iter()
-        .filter(|(one, to)| *to == version.number && is_wanted(call, one.is_deleted))
+        .filter(|(referrer, to)| *to == version.number && is_wanted(call, referrer.is_deleted))
         .filter(|(referrer, _)| call.rights.sees(&referrer.subject));
-    let ids: BTreeSet<_> = found.map(|(referrer, _)| referrer.id).collect();
+    let ids: BTreeSet<_> = matching.map(|(referrer, _)| referrer.id).collect();
     Ok(call.target.page(ids.into_iter(), ALL)?.collect())
 }
 
@@ -147,9 +157,9 @@ pub(super) fn contexts(call: &Call<'_>) -> Result<Value, Fault> {
             visible.insert(context);
         }
     }
-    let found = call.state.contexts().filter(|context| {
+    let matching = call.state.contexts().filter(|context| {
         context.starts_with(prefix)
             && (visible.contains(*context) || call.rights.sees(&names::join(context, "")))
     });
-    Ok(call.target.page(found, ALL)?.collect())
+    Ok(call.target.page(matching, ALL)?.collect())
 }

@@ -26,8 +26,10 @@ const INSIST: &str = "acceptMaskChanges";
 /// A topic's masked tags, and its strategies for keys and values.
 pub type TopicMasks = (Vec<String>, [Strategy; 2]);
 
+/// The masked fields of a topic's versions, and what is wrong with them.
 #[derive(Default)]
 struct Report {
+    /// One entry for each tag and version, as the response has it.
     rows: Vec<Value>,
     /// The reasons why readers get too much, too little or nothing, each with its subject.
     flaws: BTreeSet<(String, String)>,
@@ -43,31 +45,36 @@ struct Report {
     previous: Option<Listing>,
 }
 
+/// Answers `GET /masks/TOPIC`. Subjects that the user may not read are left out.
 pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     call.need(Need::Read, &format!("{name}-value"))?;
     let unknown = || Fault::new(404, format!("There is no topic '{name}'"));
     let masks = call.rights.masks_of(name).ok_or_else(unknown)?;
-    let is_cut = Cell::new(false);
-    let is_seen = |subject: &str| {
-        call.rights.sees(subject) || {
-            is_cut.set(true);
-            false
+
+    let has_omitted = Cell::new(false);
+    let is_visible = |subject: &str| {
+        let is_visible = call.rights.sees(subject);
+        if !is_visible {
+            has_omitted.set(true);
         }
+        is_visible
     };
     let Report { rows, flaws, mut problems, .. } =
-        Report::of(call, call.scope, (name, &masks), &is_seen)?;
+        Report::build(call, call.scope, name, &masks, &is_visible)?;
+
     problems.extend(flaws.into_iter().map(|(_, flaw)| flaw));
-    problems.extend(
-        is_cut.get().then(|| "Subjects that this user may not read are left out.".to_owned()),
-    );
+    if has_omitted.get() {
+        problems.insert("Subjects that this user may not read are left out.".to_owned());
+    }
     Ok(json!({"topic": name, "tags": masks.0, "versions": rows, "problems": problems}))
 }
 
 /// Refuses the records of a call, which add a version to `subject`, if they give the masks of a topic a new flaw.
 pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), Fault> {
     let affected = call.affected_by(subject);
-    let topics =
-        call.rights.topics_masked_by(&Vec::from_iter(affected.iter().map(|it| names::split(it).1)));
+    let topics = call
+        .rights
+        .topics_masked_by(&Vec::from_iter(affected.iter().map(|name| names::split(name).1)));
     if topics.is_empty() {
         return Ok(());
     }
@@ -75,23 +82,25 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
         call.need(Need::Configure, subject)?;
         return call.need_unmask(subject);
     }
+
+    // Compare each topic's flaws in the state after the call with those before it.
     let mut after = call.state.clone();
     for record in &call.records {
         after.apply(&record.key, record.value.as_deref(), 0).map_err(|why| Fault::new(500, why))?;
     }
     let is_affected =
-        |other: &str| affected.iter().any(|it| names::split(it).1 == names::split(other).1);
+        |other: &str| affected.iter().any(|name| names::split(name).1 == names::split(other).1);
     for (topic, masks) in &topics {
         let flaws = |state| {
-            Report::of(call, call.scope.hidden().with(state), (topic, masks), &is_affected)
-                .map(|it| it.flaws)
+            Report::build(call, call.scope.hidden().with_state(state), topic, masks, &is_affected)
+                .map(|report| report.flaws)
         };
         let mut added = flaws(&after)?;
         if !added.is_empty() {
             added = &added - &flaws(call.state)?;
         }
-        if let Some((place, flaw)) = added.first() {
-            let why = if call.rights.sees(place) {
+        if let Some((flawed_subject, flaw)) = added.first() {
+            let why = if call.rights.sees(flawed_subject) {
                 format!("the topic '{topic}'. {flaw}")
             } else {
                 "a topic whose schemas this user may not read.".to_owned()
@@ -110,28 +119,32 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
 /// The subjects that the topic's keys or values may have.
 fn subjects(side: &Side<'_>) -> BTreeSet<String> {
     let state = side.state;
-    let own = side.own_subject();
+    let own_subject = side.own_subject();
     let prefix = side.prefix();
-    let all = state
-        .subjects()
-        .map(|it| it.0)
-        .chain(state.aliases().map(|it| it.0))
-        .filter(|name| names::context_of(name) == names::DEFAULT);
-    let named =
-        all.filter(|name| prefix.as_ref().map_or(*name == own, |it| names_record(name, it)));
-    named.map(|name| state.unaliased(name.to_owned())).collect()
+    state
+        .subject_and_alias_names()
+        .filter(|name| names::context_of(name) == names::DEFAULT)
+        .filter(|name| match &prefix {
+            Some(prefix) => names_record(name, prefix),
+            None => *name == own_subject,
+        })
+        .map(|name| state.unaliased(name.to_owned()))
+        .collect()
 }
 
 impl Report {
-    /// The report on the subjects of a topic that `is_wanted` accepts, in the state of `scope`.
-    fn of(
+    /// Builds the report for the topic `name` in the state of `scope`, from the subjects that
+    /// `is_wanted` accepts. Each tag is examined on its own.
+    fn build(
         call: &Call<'_>,
         scope: Scope<'_>,
-        (name, (tags, strategies)): (&str, &TopicMasks),
+        name: &str,
+        masks: &TopicMasks,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Self, Fault> {
         let mut report = Self::default();
         let state = scope.state;
+        let (tags, strategies) = masks;
         let [key_strategy, value_strategy] = *strategies;
         for tag in tags {
             let topic = MaskedTopic {
@@ -141,34 +154,37 @@ impl Report {
                 key_strategy,
                 value_strategy,
             };
+            // Keep the findings, and reset what belongs to the previous tag.
             report = Self {
                 rows: report.rows,
                 flaws: report.flaws,
                 problems: report.problems,
                 ..Self::default()
             };
+
             for is_key in [false, true] {
                 let side = Side { masks: &Masks::default(), state, topic, is_key, origin: None };
-                for subject in subjects(&side).into_iter().filter(|it| is_wanted(it)) {
+                for subject in subjects(&side).into_iter().filter(|subject| is_wanted(subject)) {
                     let side = Side { masks: &Masks::default(), ..side };
                     report.previous = None;
-                    state
-                        .versions(&subject)
-                        .iter()
-                        .try_for_each(|it| report.add(call, scope, side, it))?;
+                    for version in state.versions(&subject) {
+                        report.add(call, scope, side, version)?;
+                    }
                 }
             }
+
             let idle = report.paths.difference(&report.used_paths);
             report.problems.extend(
                 idle.map(|path| format!("The path '{path}' of the tag {tag} masks nothing.")),
             );
-            report
-                .problems
-                .extend((!report.is_used).then(|| format!("The tag {tag} masks nothing.")));
+            if !report.is_used {
+                report.problems.insert(format!("The tag {tag} masks nothing."));
+            }
         }
         Ok(report)
     }
 
+    /// Adds the row, the flaws and the problems of one version, for the one hidden tag of `side`.
     fn add<'a>(
         &mut self,
         call: &Call<'_>,
@@ -182,30 +198,34 @@ impl Report {
         {
             return Err(fault);
         }
+
+        // Charge for each family once, and note the paths that its metadata give for the tag.
         let family = side.family(&side.meanings(version));
         let hidden = side.topic.hidden;
         if self.family.replace(family.clone()).is_none_or(|last| !Arc::ptr_eq(&last, &family)) {
             scope.spend(
-                family.versions().map(|it| vltava_schemas::weight(&it.content.text)).sum(),
+                family.versions().map(|member| vltava_schemas::weight(&member.content.text)).sum(),
             )?;
-            let seen = family.versions().filter(|it| call.rights.sees(&it.subject));
+            let seen = family.versions().filter(|member| call.rights.sees(&member.subject));
             let paths = seen
-                .flat_map(|it| &it.content.metadata)
-                .flat_map(|it| &it.tags)
+                .flat_map(|member| &member.content.metadata)
+                .flat_map(|metadata| &metadata.tags)
                 .filter(|(_, tags)| tags.iter().any(|tag| Hidden(hidden).has(tag)));
             self.paths.extend(paths.map(|(path, _)| path.clone()));
         }
-        let place = format!("Version {} of '{}'", version.number, version.subject);
+
+        let label = format!("Version {} of '{}'", version.number, version.subject);
         for cluster in side.state.comparisons.keys() {
             let side =
                 Side { origin: Some(Origin { cluster, progress: Progress::Complete }), ..side };
-            let doubt = side.check_origin(Some(version), &family).err();
-            self.problems.extend(
-                doubt.map(|why| format!("{place}: mirrored records are held back, because {why}.")),
-            );
+            if let Err(why) = side.check_origin(Some(version), &family) {
+                self.problems
+                    .insert(format!("{label}: mirrored records are held back, because {why}."));
+            }
         }
+
         let mut flaw = |why: String| {
-            self.flaws.insert((version.subject.to_string(), format!("{place}: {why}.")))
+            self.flaws.insert((version.subject.to_string(), format!("{label}: {why}.")))
         };
         let listing = match family.list(side.state, version) {
             Ok(listing) => listing,
@@ -215,9 +235,10 @@ impl Report {
             }
         };
         let previous = self.previous.as_ref();
-        for why in flaws_of(scope, side, &family, version, &listing, previous)? {
+        for why in find_flaws(scope, side, &family, version, &listing, previous)? {
             flaw(why);
         }
+
         self.is_used |= !listing.tagged.is_empty();
         self.used_paths.extend(listing.used_paths.iter().cloned());
         self.rows.push(json!({
@@ -238,8 +259,9 @@ impl Report {
     }
 }
 
-/// What `version`, whose fields are in `listing`, changes for masked readers.
-fn flaws_of(
+/// Returns the flaws of `version`, whose fields are in `listing`. `previous` is the listing of the
+/// version before it.
+fn find_flaws(
     scope: Scope<'_>,
     side: Side<'_>,
     family: &Family,
@@ -247,18 +269,26 @@ fn flaws_of(
     listing: &Listing,
     previous: Option<&Listing>,
 ) -> Result<Vec<String>, Fault> {
-    let mut found = Vec::from_iter(flaws::invalid(listing).filter(|_| !side.is_key));
+    let mut reasons = Vec::new();
+    if !side.is_key {
+        reasons.extend(flaws::invalid(listing));
+    }
+
     let latest = side.state.live(&version.subject).next_back();
-    let is_latest = latest.is_some_and(|it| it.number == version.number);
+    let is_latest = latest.is_some_and(|latest| latest.number == version.number);
     if let Some(previous) = previous
         && !version.is_deleted
     {
-        found.extend(flaws::revealed(previous, listing, is_latest));
+        reasons.extend(flaws::revealed(previous, listing, is_latest));
     }
+
+    // Compare with the fields that the version's records lost when it was the latest.
     if !listing.ambiguous.is_empty() {
-        scope.spend(family.versions().map(|it| vltava_schemas::weight(&it.content.text)).sum())?;
+        scope.spend(
+            family.versions().map(|member| vltava_schemas::weight(&member.content.text)).sum(),
+        )?;
         let then = family.until(version).list(side.state, version).ok();
-        found.extend(then.and_then(|then| flaws::emptied(&then, listing)));
+        reasons.extend(then.and_then(|then| flaws::emptied(&then, listing)));
     }
-    Ok(found)
+    Ok(reasons)
 }

@@ -108,17 +108,25 @@ pub struct Outcome {
 /// Answers a request. Unless it [is quick](Request::is_quick), this may take long.
 pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Request) -> Outcome {
     let sender = Sender { rights, is_cut_short: Cell::new(false) };
-    let scope = Scope::of(state, &sender);
+    let scope = Scope::for_request(state, &sender);
     let outcome = Target::parse(&request.target).and_then(|target| {
-        let target = &target;
-        let (records, registered, deleted) = Default::default();
-        let mut call =
-            Call { state, scope, setup, rights, request, target, records, registered, deleted };
+        let mut call = Call {
+            state,
+            scope,
+            setup,
+            rights,
+            request,
+            target: &target,
+            records: Vec::new(),
+            registered: 0,
+            deleted: 0,
+        };
         let answer = route(&mut call)?;
         call.check_room()?;
         let Call { records, registered, deleted, .. } = call;
         Ok(Outcome { answer, records, is_miss: false, is_cut_short: false, registered, deleted })
     });
+
     // A search that ran out of work budget is incomplete, so its result must not be returned.
     let is_cut_short = scope.is_cut_short();
     let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
@@ -129,17 +137,18 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
     })
 }
 
+/// Runs the handler for the request's method and path. A handler leaves its records in `call`.
 fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
     let method = call.request.method.as_str();
     let parts = call.target.parts();
-    let bare = |text: String| Answer { status: 200, body: text.into_bytes() };
+    let text_answer = |text: String| Answer { status: 200, body: text.into_bytes() };
     let value = match (method, parts.as_slice()) {
         ("GET" | "POST", []) => json!({}),
-        ("GET", ["schemas"]) => return listing::schemas(call).map(bare),
+        ("GET", ["schemas"]) => return listing::schemas(call).map(text_answer),
         ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
         ("GET", ["schemas", "ids", id]) => reading::by_id(call, id)?,
         ("GET", ["schemas", "ids", id, "schema"]) => {
-            return reading::text_by_id(call, id).map(bare);
+            return reading::text_by_id(call, id).map(text_answer);
         }
         ("GET", ["schemas", "ids", id, "subjects"]) => listing::subjects_of_id(call, id)?,
         ("GET", ["schemas", "ids", id, "versions"]) => listing::versions_of_id(call, id)?,
@@ -154,7 +163,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET", ["subjects", name, "versions", n]) => reading::by_version(call, name, n)?,
         ("DELETE", ["subjects", name, "versions", n]) => deleting::version(call, name, n)?,
         ("GET", ["subjects", name, "versions", n, "schema"]) => {
-            return reading::text_by_version(call, name, n).map(bare);
+            return reading::text_by_version(call, name, n).map(text_answer);
         }
         ("GET", ["subjects", name, "versions", n, "referencedby"]) => {
             listing::referrers(call, name, n)?
@@ -187,7 +196,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         }
         _ => return Err(Fault::new(404, "HTTP 404 Not Found")),
     };
-    Ok(bare(value.to_string()))
+    Ok(text_answer(value.to_string()))
 }
 
 /// Whether a route exists for this path, with any HTTP method.
@@ -225,12 +234,14 @@ struct Call<'a> {
 impl Call<'_> {
     /// Checks a permission for a subject or a context.
     fn need(&self, need: Need, owner: &str) -> Result<(), Fault> {
-        let subject = Some(owner).filter(|name| !matches!(*name, "" | GLOBAL));
+        let is_whole_registry = matches!(owner, "" | GLOBAL);
+        let subject = if is_whole_registry { None } else { Some(owner) };
         if self.rights.may(need, subject) {
             return Ok(());
         }
-        let of = subject.map_or("the registry".to_owned(), |name| format!("the subject '{name}'"));
-        Err(Fault::denied(need, &of))
+        let resource =
+            subject.map_or("the registry".to_owned(), |name| format!("the subject '{name}'"));
+        Err(Fault::denied(need, &resource))
     }
 
     /// The subjects whose tags may change with `subject`: itself, those that reference it, and their aliases.
@@ -264,15 +275,16 @@ impl Call<'_> {
 
     /// `subject`, followed (unless it names a context) by the visible subjects of the same name in other contexts.
     fn in_all_contexts(&self, subject: &str) -> Vec<String> {
-        let is_open = names::context_of(subject) == names::DEFAULT;
-        let others = self
-            .state
-            .contexts()
-            .skip(1)
-            .filter(|_| is_open)
-            .map(|context| names::join(context, subject))
-            .filter(|it| self.state.has_subject(it, true) && self.rights.sees(it));
-        [subject.to_owned()].into_iter().chain(others).collect()
+        let mut subjects = vec![subject.to_owned()];
+        if names::context_of(subject) == names::DEFAULT {
+            let namesakes =
+                self.state.contexts().skip(1).map(|context| names::join(context, subject));
+            subjects.extend(
+                namesakes
+                    .filter(|name| self.state.has_subject(name, true) && self.rights.sees(name)),
+            );
+        }
+        subjects
     }
 
     fn settings(&self, owner: &str) -> Settings {
@@ -281,7 +293,7 @@ impl Call<'_> {
 
     fn check_writable(&self, owner: &str) -> Result<(), Fault> {
         if self.state.mode_in_effect(owner).is_read_only() {
-            Err(Fault::not_permitted(format!("{} is in read-only mode", named(owner))))
+            Err(Fault::not_permitted(format!("{} is in read-only mode", describe_owner(owner))))
         } else {
             Ok(())
         }
@@ -290,8 +302,8 @@ impl Call<'_> {
     /// Refuses the records of the request if the registry is full. Deletions pass, since they make room.
     fn check_room(&self) -> Result<(), Fault> {
         let bytes_max = self.setup.bytes_max;
-        let adds =
-            self.request.method != "DELETE" && self.records.iter().any(|it| it.value.is_some());
+        let adds = self.request.method != "DELETE"
+            && self.records.iter().any(|record| record.value.is_some());
         if adds && self.state.bytes() >= bytes_max {
             return Err(Fault::not_permitted(format!(
                 "The registry is full: it keeps at most {bytes_max} bytes. Delete schemas with permanent=true"
@@ -315,7 +327,8 @@ impl Call<'_> {
         self.records.extend(self.state.records_for(key, value));
     }
 
-    /// The error for a version or a schema that a subject lacks, unless the subject itself is missing.
+    /// Returns `fault`, the error for a version or a schema that a subject lacks, unless the
+    /// subject itself is missing.
     fn missing(&self, subject: &str, with_deleted: bool, fault: Fault) -> Fault {
         if self.state.has_subject(subject, with_deleted) {
             fault
@@ -339,7 +352,9 @@ impl Call<'_> {
         }
     }
 
-    /// A version as a response. `naming` lists which of `subject`, `version` and `id` it includes.
+    /// Builds the JSON of a version for a response. `naming` lists which of the fields `subject`,
+    /// `version` and `id` it includes. The query may ask for another form of the text or the
+    /// references.
     fn show(&self, version: &Version, naming: &[&str]) -> Result<Object, Fault> {
         let is_modern = self.request.takes_new_fields;
         let mut object = Object::new();
@@ -353,6 +368,7 @@ impl Call<'_> {
         }
         json::put(&mut object, "guid", json!(is_modern.then(|| show_guid(&version.guid))));
         version.content.write(&mut object, is_modern);
+
         if self.target.value("format").is_some() {
             json::put(&mut object, "schema", self.text(version)?.into());
         }
@@ -377,7 +393,7 @@ impl Call<'_> {
 }
 
 /// Names a subject, a context or the whole registry, for the start of an error message.
-fn named(owner: &str) -> String {
+fn describe_owner(owner: &str) -> String {
     match names::split(owner) {
         (names::DEFAULT, "") => "The registry".to_owned(),
         (context, "") => format!("Context {context}"),

@@ -10,8 +10,9 @@ use crate::fault::Fault;
 use crate::{json, names};
 use vltava_schemas::framing::read_guid;
 
-/// The first of `holders`, which are versions with the same schema, that the client may read.
-fn readable<'a>(
+/// Returns the first of `holders` that the client may read. They are versions with the same schema,
+/// and `name` is its id or guid, for errors.
+fn first_readable<'a>(
     call: &Call<'_>,
     mut holders: impl Iterator<Item = &'a Arc<Version>> + Clone,
     name: &str,
@@ -31,26 +32,29 @@ fn asked_subject(call: &Call<'_>) -> String {
 
 /// The version of `subject` among `holders`; or, for a subject without a context, that of the same name in another
 /// context. The sender's rights are ignored here: they must not decide which schema an id means.
-fn of_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<Version>> {
-    let is_open = !subject.is_empty() && names::context_of(subject) == names::DEFAULT;
-    holders.iter().rfind(|version| *version.subject == *subject).or_else(|| {
-        let namesake =
-            holders.iter().find(|one| is_open && names::split(&one.subject).1 == subject)?;
-        holders.iter().rfind(|version| version.subject == namesake.subject)
-    })
+fn holder_in_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<Version>> {
+    if let Some(version) = holders.iter().rfind(|version| *version.subject == *subject) {
+        return Some(version);
+    }
+    if subject.is_empty() || names::context_of(subject) != names::DEFAULT {
+        return None;
+    }
+
+    let namesake = holders.iter().find(|version| names::split(&version.subject).1 == subject)?;
+    holders.iter().rfind(|version| version.subject == namesake.subject)
 }
 
-/// `own`, followed by the versions in `holders` that certainly have the same schema. Across contexts that requires a
-/// schema without references, which resolve by context.
+/// Returns `version`, followed by the versions in `holders` that certainly have the same schema.
+/// Across contexts that requires a schema without references, which resolve by context.
 fn with_equals<'a>(
-    own: &'a Arc<Version>,
+    version: &'a Arc<Version>,
     holders: &'a [Arc<Version>],
 ) -> impl Iterator<Item = &'a Arc<Version>> + Clone {
     let is_equal = move |other: &&Arc<Version>| {
-        other.context() == own.context()
-            || (other.content == own.content && own.content.references.is_empty())
+        other.context() == version.context()
+            || (other.content == version.content && version.content.references.is_empty())
     };
-    [own].into_iter().chain(holders.iter().filter(is_equal))
+    [version].into_iter().chain(holders.iter().filter(is_equal))
 }
 
 /// A version with this id. Ids are per context, so the parameter `subject` decides between them.
@@ -59,13 +63,16 @@ pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>,
         call.state.with_id(id.parse().map_err(|_| Fault::new(404, "HTTP 404 Not Found"))?);
     let subject = asked_subject(call);
     let (context, bare) = names::split(&subject);
-    if let Some(own) = of_subject(holders, &subject) {
-        return readable(call, with_equals(own, holders), id);
+    if let Some(version) = holder_in_subject(holders, &subject) {
+        return first_readable(call, with_equals(version, holders), id);
     }
-    // Fall back to any subject: a consumer knows only the topic, and the producer's naming strategy may differ.
-    let holders = holders.iter().filter(|one| one.context() == context);
-    let is_elsewhere = context != names::DEFAULT && !bare.is_empty();
-    readable(call, holders.filter(|_| !is_elsewhere), id)
+
+    // Fall back to any subject: a consumer knows only the topic, and the producer's naming strategy
+    // may differ. But a subject that was asked for with its context must match.
+    if context != names::DEFAULT && !bare.is_empty() {
+        return Err(Fault::no_schema(id));
+    }
+    first_readable(call, holders.iter().filter(|version| version.context() == context), id)
 }
 
 pub(super) fn by_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> {
@@ -85,10 +92,10 @@ pub(super) fn text_by_id(call: &Call<'_>, id: &str) -> Result<String, Fault> {
 
 pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Value, Fault> {
     let holders = read_guid(guid).map_or(&[][..], |guid| call.state.with_guid(&guid));
-    let in_default = holders.iter().filter(|one| one.context() == names::DEFAULT);
-    let version = match of_subject(holders, &asked_subject(call)) {
-        Some(own) => readable(call, with_equals(own, holders), guid)?,
-        None => readable(call, in_default.chain(holders), guid)?,
+    let in_default = holders.iter().filter(|holder| holder.context() == names::DEFAULT);
+    let version = match holder_in_subject(holders, &asked_subject(call)) {
+        Some(version) => first_readable(call, with_equals(version, holders), guid)?,
+        None => first_readable(call, in_default.chain(holders), guid)?,
     };
     call.show(version, &[]).map(Value::Object)
 }
@@ -96,35 +103,37 @@ pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Value, Fault> {
 /// The version that a path names.
 pub(super) fn find_version<'a>(
     call: &Call<'a>,
-    (name, number): (&str, &str),
+    name: &str,
+    number: &str,
     with_deleted: bool,
 ) -> Result<&'a Arc<Version>, Fault> {
     let subject = call.subject(name, Need::Read)?;
     let number = version_number(number)?;
     let subjects = call.in_all_contexts(&subject);
-    let found =
-        subjects.iter().find_map(|subject| call.state.version(subject, number, with_deleted));
-    found.ok_or_else(|| call.missing(&subject, with_deleted, Fault::no_version(number)))
+    subjects
+        .iter()
+        .find_map(|subject| call.state.version(subject, number, with_deleted))
+        .ok_or_else(|| call.missing(&subject, with_deleted, Fault::no_version(number)))
 }
 
 pub(super) fn by_version(call: &Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
-    call.show_whole(find_version(call, (name, number), call.target.flag("deleted"))?)
+    call.show_whole(find_version(call, name, number, call.target.flag("deleted"))?)
 }
 
 pub(super) fn text_by_version(call: &Call<'_>, name: &str, number: &str) -> Result<String, Fault> {
-    call.text(find_version(call, (name, number), call.target.flag("deleted"))?)
+    call.text(find_version(call, name, number, call.target.flag("deleted"))?)
 }
 
 /// The newest version that has all the properties of the query.
 pub(super) fn by_metadata(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     let subject = call.subject(name, Need::Read)?;
     let with_deleted = call.target.flag("deleted");
-    let found = call.state.versions(&subject).iter().rfind(|version| {
+    let newest = call.state.versions(&subject).iter().rfind(|version| {
         let mut wanted = call.target.values("key").zip(call.target.values("value"));
         (with_deleted || !version.is_deleted)
             && version.content.metadata.is_some()
             && wanted.all(|(key, value)| version.content.property(key) == Some(value))
     });
     let missing = || call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"));
-    call.show_whole(found.ok_or_else(missing)?)
+    call.show_whole(newest.ok_or_else(missing)?)
 }

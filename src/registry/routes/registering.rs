@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Call, Need, deleting, masking, named, no_tags, version_number};
+use super::{Call, Need, deleting, describe_owner, masking, no_tags, version_number};
 use crate::compatibility::objections;
 use crate::content::{Content, LATEST, Version};
 use crate::contract::{Metadata, Rules, VERSION_PROPERTY};
@@ -45,6 +45,8 @@ impl Sent {
         Ok(Self { content, id, number: json::number(&body, "version")?.unwrap_or(0) })
     }
 
+    /// Whether a stored version with the same schema also has the id and the number that were asked
+    /// for.
     fn accepts(&self, version: &Version) -> bool {
         self.id.is_none_or(|id| id == version.id)
             && (self.number <= 0 || (self.id.is_some() && self.number == version.number))
@@ -66,43 +68,59 @@ fn strict(call: &Call<'_>, settings: &Settings) -> ParseOptions {
 
 /// Merges a schema's metadata and rules: first the defaults, then its own (or else the latest version's), then the
 /// overrides.
-fn complete(
+fn merge_contract(
     content: &mut Content,
     settings: &Settings,
     latest: Option<&Content>,
 ) -> Result<(), Fault> {
     let fields = settings.fields();
-    let own = content.metadata.take().or_else(|| latest?.metadata.clone()).map(|own| *own);
+    let own_metadata = content
+        .metadata
+        .take()
+        .or_else(|| latest?.metadata.clone())
+        .map(|own_metadata| *own_metadata);
     let layers = [
         Metadata::read(fields, "defaultMetadata")?,
-        own,
+        own_metadata,
         Metadata::read(fields, "overrideMetadata")?,
     ];
-    content.metadata = layers.into_iter().flatten().reduce(Metadata::under).map(Box::new);
-    let own = content.rules.take().or_else(|| latest?.rules.clone()).map(|own| *own);
-    let layers =
-        [Rules::read(fields, "defaultRuleSet")?, own, Rules::read(fields, "overrideRuleSet")?];
-    content.rules = layers.into_iter().flatten().reduce(Rules::under).map(Box::new);
+    content.metadata = layers.into_iter().flatten().reduce(Metadata::merged_with).map(Box::new);
+
+    let own_rules =
+        content.rules.take().or_else(|| latest?.rules.clone()).map(|own_rules| *own_rules);
+    let layers = [
+        Rules::read(fields, "defaultRuleSet")?,
+        own_rules,
+        Rules::read(fields, "overrideRuleSet")?,
+    ];
+    content.rules = layers.into_iter().flatten().reduce(Rules::merged_with).map(Box::new);
     Ok(())
 }
 
+/// Finds the version of a subject that is the schema in the body. A subject without a context is
+/// also looked for in the other contexts.
 pub(super) fn look_up(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     let subject = call.subject(name, Need::Read)?;
     let with_deleted = call.target.flag("deleted");
     let content = Sent::read(call, &subject)?.content;
-    let has_text = !content.text.trim().is_empty();
+
+    // Only an error in the subject itself is reported, and only if no other context has the schema.
     let mut invalid = None;
-    for candidate in call.in_all_contexts(&subject).iter().filter(|_| has_text) {
-        match look_up_in(call, candidate, content.clone(), with_deleted) {
-            Ok(Some(version)) => return call.show_whole(version),
-            Err(fault) if *candidate == subject => invalid = Some(fault),
-            _ => {}
+    if !content.text.trim().is_empty() {
+        for candidate in call.in_all_contexts(&subject) {
+            match look_up_in(call, &candidate, content.clone(), with_deleted) {
+                Ok(Some(version)) => return call.show_whole(version),
+                Err(fault) if candidate == subject => invalid = Some(fault),
+                _ => {}
+            }
         }
     }
+
     let missing = || call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"));
     Err(invalid.unwrap_or_else(missing))
 }
 
+/// Returns the newest version of `subject` that equals `content`, exactly or after normalization.
 fn look_up_in<'a>(
     call: &Call<'a>,
     subject: &str,
@@ -116,20 +134,24 @@ fn look_up_in<'a>(
         .versions(subject)
         .iter()
         .rev()
-        .filter(|one| with_deleted || !one.is_deleted)
+        .filter(|version| with_deleted || !version.is_deleted)
         .collect();
     let find = |draft: &Draft| {
         draft.find(call.scope, &versions).or_else(|| draft.find_normalized(call.scope, &versions))
     };
-    if let Some(found) = find(&draft) {
-        return Ok(Some(found));
+    if let Some(version) = find(&draft) {
+        return Ok(Some(version));
     }
+
     // Look up again with the metadata and rules that a registration would have added.
     let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
-    complete(&mut draft.content, &settings, latest)?;
+    merge_contract(&mut draft.content, &settings, latest)?;
     Ok(find(&draft))
 }
 
+/// Checks the schema in the body against the version `number`, or with `None` against the subject's
+/// versions as a registration would. With `verbose=true` the response has the reasons, and an
+/// invalid schema is such a reason instead of an error.
 pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result<Value, Fault> {
     let state = call.state;
     let subject = call.subject(name, Need::Read)?;
@@ -137,50 +159,61 @@ pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result
         None => state.live(&subject).collect(),
         Some(number) => match state.version(&subject, number, false) {
             None if number != LATEST => return Err(Fault::no_version(number)),
-            found => found.into_iter().collect(),
+            version => version.into_iter().collect(),
         },
     };
+
     let sent = Sent::read(call, &subject)?;
     let settings = call.settings(&subject);
-    let found = Draft::new(call.scope, &subject, sent.content, strict(call, &settings))
+    let reasons = Draft::new(call.scope, &subject, sent.content, strict(call, &settings))
         .and_then(|draft| objections(call.scope, &settings, &draft, &earlier));
+
     if !call.target.flag("verbose") {
-        return Ok(json!({"is_compatible": found?.is_empty()}));
+        return Ok(json!({"is_compatible": reasons?.is_empty()}));
     }
-    let messages = match found {
+    let messages = match reasons {
         Err(fault) if fault.code == Fault::DENIED => return Err(fault),
-        found => found.unwrap_or_else(|fault| vec![fault.message]),
+        reasons => reasons.unwrap_or_else(|fault| vec![fault.message]),
     };
     Ok(json!({"is_compatible": messages.is_empty(), "messages": messages}))
 }
 
+/// Registers the schema in the body as a new version, or returns the version that has it already.
 pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     let state = call.state;
     let subject = call.subject(name, Need::Write)?;
     names::check(&subject, true)?;
     let sent = Sent::read(call, &subject)?;
     let settings = call.settings(&subject);
-    if settings.flag("validateRules") != Some(false) {
-        sent.content.rules.iter().try_for_each(|rules| rules.check())?;
+    if settings.flag("validateRules") != Some(false)
+        && let Some(rules) = &sent.content.rules
+    {
+        rules.check()?;
     }
+
     let newest =
         state.live(&subject).rev().take(if sent.number == LATEST { 1 } else { usize::MAX });
-    let known: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
+    let candidates: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
     // An already registered schema is returned in every mode, even if it would fail the current checks.
-    if !known.is_empty() && !settings.add_to_schemas() && !sent.content.text.trim().is_empty() {
+    if !candidates.is_empty() && !settings.add_to_schemas() && !sent.content.text.trim().is_empty()
+    {
         let draft =
             Draft::new(call.scope, &subject, sent.content.clone(), lenient(call, &settings))?;
-        if let Some(version) = draft.find(call.scope, &known) {
+        if let Some(version) = draft.find(call.scope, &candidates) {
             return show(call, version);
         }
     }
-    let mut draft = match draft(call, &subject, &sent, &settings) {
+
+    // Look again with the metadata and rules that a registration adds. If the schema is invalid and
+    // the mode forbids the registration too, the mode's error wins.
+    let mut draft = match prepare_draft(call, &subject, &sent, &settings) {
         Ok(draft) => draft,
         Err(fault) => return check_mode(call, &subject, &sent).and(Err(fault)),
     };
-    if let Some(version) = draft.find(call.scope, &known) {
+    if let Some(version) = draft.find(call.scope, &candidates) {
         return show(call, version);
     }
+
     let mode = check_mode(call, &subject, &sent)?;
     let number = choose_number(call, &subject, &sent, mode)?;
     if !mode.imports() {
@@ -190,6 +223,7 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         }
         check_compatible(call, &subject, &settings, &draft)?;
     }
+
     let id = choose_id(call, &subject, &sent, &draft)?;
     let version = Version::new(subject.into(), number, id, draft.content);
     add(call, &version)?;
@@ -200,6 +234,8 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     show(call, &version)
 }
 
+/// Returns the subject's mode, if that allows this registration: an import needs an id, and nothing
+/// else may have one.
 fn check_mode(call: &Call<'_>, subject: &str, sent: &Sent) -> Result<Mode, Fault> {
     call.check_writable(subject)?;
     let mode = call.state.mode_in_effect(subject);
@@ -208,27 +244,34 @@ fn check_mode(call: &Call<'_>, subject: &str, sent: &Sent) -> Result<Mode, Fault
         (false, Some(_)) => "is not in import mode: only an import chooses its id",
         _ => return Ok(mode),
     };
-    Err(Fault::not_permitted(format!("{} {why}", named(subject))))
+    Err(Fault::not_permitted(format!("{} {why}", describe_owner(subject))))
 }
 
 /// The schema as it would be stored. Without a text it is the latest version with other metadata or rules.
-fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Result<Draft, Fault> {
+fn prepare_draft(
+    call: &Call<'_>,
+    subject: &str,
+    sent: &Sent,
+    settings: &Settings,
+) -> Result<Draft, Fault> {
     let state = call.state;
     let mut content = sent.content.clone();
     if state.mode_in_effect(subject).imports() {
         let draft = Draft::new(call.scope, subject, content, lenient(call, settings))?;
         return Ok(draft.keeping(&sent.content.text));
     }
+
     let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
     if let Some(latest) = latest
         && content.text.trim().is_empty()
     {
         content = Content { metadata: content.metadata, rules: content.rules, ..latest.clone() };
     }
-    complete(&mut content, settings, latest)?;
+    merge_contract(&mut content, settings, latest)?;
     Draft::new(call.scope, subject, content, strict(call, settings))
 }
 
+/// Returns the number of the new version: the next, unless an import chooses another.
 fn choose_number(call: &Call<'_>, subject: &str, sent: &Sent, mode: Mode) -> Result<i32, Fault> {
     let highest = call.state.versions(subject).last().map_or(0, |version| version.number);
     match (sent.number, highest.checked_add(1)) {
@@ -252,6 +295,7 @@ fn check_compatible(
         // Forcing is equivalent to setting the level to NONE for a moment, so it needs the same permission.
         return call.need(Need::Configure, subject);
     }
+
     let earlier: Vec<_> = call.state.live(subject).collect();
     let details = objections(call.scope, settings, draft, &earlier)?.join(", ");
     if details.is_empty() {
@@ -285,9 +329,13 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
             )))
         };
     }
-    let mut alike = state.with_guid(&draft.content.guid()).iter();
-    let known = alike.find(|one| one.context() == context && *one.content == draft.content);
-    let id = known.map(|version| version.id).or_else(|| state.highest_id(context).checked_add(1));
+
+    let same_schema = state
+        .with_guid(&draft.content.guid())
+        .iter()
+        .find(|version| version.context() == context && *version.content == draft.content);
+    let id =
+        same_schema.map(|version| version.id).or_else(|| state.highest_id(context).checked_add(1));
     id.ok_or_else(|| Fault::not_permitted(format!("The context {context} has used up its ids")))
 }
 
@@ -297,6 +345,8 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
     let subject = &version.subject;
     let context = version.context();
     let is_referenced = |number| state.referrers(subject).iter().any(|(_, to)| *to == number);
+
+    // An import may reuse the number of a soft-deleted version that nothing references.
     let replaced = state.version(subject, version.number, true).filter(|old| old.id != version.id);
     if let Some(old) = replaced {
         if !old.is_deleted || is_referenced(old.number) {
@@ -313,17 +363,18 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
     if state.versions(subject).iter().any(|old| is_other(old)) {
         call.need_unmask(subject)?;
     }
-    if state.contexts().all(|known| known != context) {
+
+    if state.contexts().all(|existing| existing != context) {
         let value = json!({"tenant": "default", "context": context});
         call.write(&Key::Context(context.to_owned()), Some(value));
     }
     // The new version precedes the tombstones, so that a reader of a partial batch does not miss the id.
     call.write(&Key::Schema(subject.clone(), version.number), Some(version_value(version)));
-    let older = state.versions(subject).iter().filter(|old| old.number < version.number);
-    for old in
-        older.filter(|old| old.is_deleted && old.id == version.id && !is_referenced(old.number))
-    {
-        call.write(&Key::Schema(subject.clone(), old.number), None);
+    for old in state.versions(subject) {
+        let is_superseded = old.number < version.number && old.is_deleted && old.id == version.id;
+        if is_superseded && !is_referenced(old.number) {
+            call.write(&Key::Schema(subject.clone(), old.number), None);
+        }
     }
     call.registered += 1;
     Ok(())
