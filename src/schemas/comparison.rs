@@ -14,6 +14,7 @@ const WORK_MAX: usize = 4_000_000;
 const PAIR_WORK: usize = 12;
 const FINDINGS_MAX: usize = 100;
 
+/// A type of the reader's schema and one of the writer's, by their indexes in those schemas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Pair {
     pub(super) reader: usize,
@@ -36,6 +37,7 @@ enum Reason {
     Inner(String, usize),
 }
 
+/// The verdict on one pair of types so far.
 struct State {
     pair: Pair,
     /// The reasons why this pair of types is incompatible. Empty while it is assumed compatible.
@@ -45,45 +47,57 @@ struct State {
     is_queued: bool,
 }
 
+/// A comparison in progress. Pairs are numbered by their index in `states`.
 #[derive(Default)]
 pub(super) struct Comparison {
     states: Vec<State>,
     numbers: HashMap<Pair, usize>,
     /// The type pairs to judge. New ones go first, so a pair is judged again only when many nested pairs are known.
     queue: VecDeque<usize>,
+    /// The number of the pair that the rule is judging.
     current: usize,
+    /// The reasons that the rule has found against that pair so far.
     reasons: Vec<Reason>,
     work: usize,
 }
 
 impl Comparison {
-    /// Compares the two root types and all pairs that `rule` asks about. `explain` turns the findings into messages.
+    /// Compares the root types `reader` and `writer`, and all pairs that `rule` asks about.
+    /// `explain` turns the findings into messages. The result is empty if the types are compatible.
     pub(super) fn run(
-        (reader, writer): (usize, usize),
+        reader: usize,
+        writer: usize,
         rule: impl Fn(Pair, &mut Self),
         explain: impl Fn(Finding) -> Incompatibility,
     ) -> Vec<Incompatibility> {
-        let mut this = Self::default();
-        this.number(Pair { reader, writer, is_swapped: false });
-        while let Some(number) = this.queue.pop_front() {
-            this.current = number;
-            this.states[number].is_queued = false;
-            rule(this.states[number].pair, &mut this);
-            if !this.spend(1) {
+        let mut comparison = Self::default();
+        comparison.number(Pair { reader, writer, is_swapped: false });
+        while let Some(number) = comparison.queue.pop_front() {
+            comparison.current = number;
+            comparison.states[number].is_queued = false;
+            rule(comparison.states[number].pair, &mut comparison);
+            if !comparison.spend(1) {
                 let message = "{errorType:'COMPARISON_TOO_COMPLEX', description:'The schemas have too many \
                     combinations of types to be compared. Use smaller unions, or register under the level NONE'}";
                 return vec![Incompatibility::new("COMPARISON_TOO_COMPLEX", "", message)];
             }
-            if !this.reasons.is_empty() {
-                this.states[number].reasons = std::mem::take(&mut this.reasons);
-                for user in std::mem::take(&mut this.states[number].users) {
-                    if !std::mem::replace(&mut this.states[user].is_queued, true) {
-                        this.queue.push_back(user);
-                    }
-                }
+            if !comparison.reasons.is_empty() {
+                comparison.reject_current();
             }
         }
-        this.findings().into_iter().map(explain).collect()
+        comparison.findings().into_iter().map(explain).collect()
+    }
+
+    /// Stores the reasons against the current pair, and queues the pairs that relied on it again.
+    fn reject_current(&mut self) {
+        let state = &mut self.states[self.current];
+        state.reasons = std::mem::take(&mut self.reasons);
+        for user in std::mem::take(&mut state.users) {
+            if !self.states[user].is_queued {
+                self.states[user].is_queued = true;
+                self.queue.push_back(user);
+            }
+        }
     }
 
     /// Charges the work budget. After `false` the verdict is fixed, and a rule should end its loops.
@@ -97,6 +111,7 @@ impl Comparison {
         self.spend(1 + name.len() / 32);
     }
 
+    /// Returns the number of `pair`. A new pair is queued for judgement.
     fn number(&mut self, pair: Pair) -> usize {
         *self.numbers.entry(pair).or_insert_with(|| {
             self.work = self.work.saturating_add(PAIR_WORK);
@@ -106,7 +121,8 @@ impl Comparison {
         })
     }
 
-    /// The number of the pair of types, if it is known to be incompatible.
+    /// Returns the number of `pair` if it is known to be incompatible. Otherwise notes that the
+    /// current pair relies on it.
     fn failure(&mut self, pair: Pair) -> Option<usize> {
         if !self.spend(1) {
             return None;
@@ -119,19 +135,21 @@ impl Comparison {
         (!state.reasons.is_empty()).then_some(number)
     }
 
+    /// Whether `pair` is compatible, as far as is known yet.
     pub(super) fn fits(&mut self, pair: Pair) -> bool {
         self.failure(pair).is_none()
     }
 
-    /// The position of the first compatible pair. If the first pair fails, all the others are compared at once.
+    /// Returns the position of the first compatible pair. If the very first pair fails, all the
+    /// others are looked at, so that they are judged together and not in one round each.
     pub(super) fn first_fit(&mut self, pairs: impl Iterator<Item = Pair>) -> Option<usize> {
-        let mut found = None;
+        let mut first = None;
         for (position, pair) in pairs.enumerate() {
-            if self.fits(pair) && *found.get_or_insert(position) == 0 {
+            if self.fits(pair) && *first.get_or_insert(position) == 0 {
                 break;
             }
         }
-        found
+        first
     }
 
     /// Makes the current pair's compatibility depend on `pair`. Returns whether `pair` is compatible.
@@ -152,20 +170,25 @@ impl Comparison {
         }
     }
 
-    /// The incompatibilities reachable from the roots. A pair that is used in several places is explained at the first.
+    /// Collects the findings that are reachable from the root pair, depth first, with their full
+    /// paths. A pair that is used in several places is explained only at the first.
     fn findings(&self) -> Vec<Finding> {
-        let mut found = Vec::new();
+        let mut findings = Vec::new();
         let mut path = String::new();
         let mut seen = HashSet::from([0]);
+        // Each entry has a pair's remaining reasons, and the length of the path that leads to the
+        // pair.
         let mut stack = vec![(self.states[0].reasons.iter(), 0)];
         while let Some((reasons, length)) = stack.last_mut() {
             path.truncate(*length);
             match reasons.next() {
-                _ if found.len() == FINDINGS_MAX => break,
-                None => _ = stack.pop(),
+                _ if findings.len() == FINDINGS_MAX => break,
+                None => {
+                    stack.pop();
+                }
                 Some(Reason::Own(Finding { kind, path: last, detail })) => {
                     let path = [short(&path), last].concat();
-                    found.push(Finding { kind, path, detail: detail.clone() });
+                    findings.push(Finding { kind, path, detail: detail.clone() });
                 }
                 Some(Reason::Inner(step, number)) => {
                     if seen.insert(*number) {
@@ -175,6 +198,6 @@ impl Comparison {
                 }
             }
         }
-        found
+        findings
     }
 }

@@ -22,15 +22,19 @@ impl Decimal {
         let unsigned = text.strip_prefix('-').unwrap_or(text);
         let (number, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let all = [whole, fraction].concat();
-        if whole.is_empty() || number.ends_with('.') || !all.bytes().all(|b| b.is_ascii_digit()) {
+        let all_digits = [whole, fraction].concat();
+        if whole.is_empty()
+            || number.ends_with('.')
+            || !all_digits.bytes().all(|b| b.is_ascii_digit())
+        {
             return None;
         }
+
         let exponent = exponent.parse::<i32>().ok()?;
         let exponent = i64::from(exponent) - fraction.len() as i64;
-        let digits = Some(all.trim_start_matches('0')).filter(|digits| !digits.is_empty());
-        let is_negative = digits.is_some() && text.starts_with('-');
-        let digits = digits.unwrap_or("0").to_owned();
+        let significant = all_digits.trim_start_matches('0');
+        let is_negative = !significant.is_empty() && text.starts_with('-');
+        let digits = if significant.is_empty() { "0" } else { significant }.to_owned();
         // The exponent must fit an `i32`, so that the printed number can be parsed again.
         i32::try_from(exponent + digits.len() as i64 - 1).ok()?;
         Some(Self { is_negative, digits, exponent })
@@ -84,6 +88,7 @@ impl fmt::Display for Decimal {
             let point = if rest.is_empty() { "" } else { "." };
             return write!(formatter, "{sign}{first}{point}{rest}E{magnitude:+}");
         }
+
         let scale = self.exponent.unsigned_abs() as usize;
         // Pads by hand, because a width in a format string panics beyond 65,535.
         let padded = "0".repeat((scale + 1).saturating_sub(digits.len())) + digits.as_str();

@@ -36,7 +36,7 @@ impl<'a> Frame<'a> {
     pub fn read(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Self, SchemaError> {
         let place = if header.is_some() { "the header with the schema id" } else { "the data" };
         let bytes = header.unwrap_or(data);
-        let found = match bytes {
+        let id_and_rest = match bytes {
             [] => None,
             [0, rest @ ..] => rest
                 .split_first_chunk()
@@ -50,7 +50,7 @@ impl<'a> Frame<'a> {
                 )));
             }
         };
-        let (id, rest) = found.ok_or_else(|| {
+        let (id, rest) = id_and_rest.ok_or_else(|| {
             SchemaError::invalid(format!(
                 "{place} has {} bytes, too few for a schema id",
                 bytes.len()
@@ -63,6 +63,7 @@ impl<'a> Frame<'a> {
     pub fn payload(&self, format: Format) -> Result<(Vec<i32>, &'a [u8]), SchemaError> {
         let mut rest = self.rest;
         let indexes = match format {
+            // A header may leave out the indexes of the first message.
             Format::Protobuf if self.bare.is_some() && rest.is_empty() => vec![0],
             Format::Protobuf => read_indexes(&mut rest).ok_or_else(|| {
                 SchemaError::invalid("the message indexes behind the schema id are not valid")
@@ -100,7 +101,10 @@ pub fn show_guid(guid: &[u8; 16]) -> String {
 
 /// Reads a guid, with its hyphens or without.
 pub fn read_guid(text: &str) -> Option<[u8; 16]> {
-    let hex = Some(text.replace('-', "")).filter(|hex| hex.len() == 32)?;
+    let hex = text.replace('-', "");
+    if hex.len() != 32 {
+        return None;
+    }
     u128::from_str_radix(&hex, 16).ok().map(u128::to_be_bytes)
 }
 

@@ -147,7 +147,8 @@ impl SchemaError {
     }
 }
 
-/// Stands for "new" or "old" in the template of a message. These are Unicode's noncharacters, made for such use.
+/// Placeholders in the template of a message: for "new" or "old", whichever reads and writes, and
+/// for the advice. They are Unicode's noncharacters, which are made for such use.
 const READER: &str = "\u{fdd0}";
 const WRITER: &str = "\u{fdd1}";
 const ADVICE: &str = "\u{fdd2}";
@@ -198,7 +199,8 @@ enum Parsed {
 }
 
 impl Schema {
-    /// Parses a text. `references` has the references of references too, each before the first one that uses it.
+    /// Parses a schema. `references` has all schemas that it uses, directly or not, each before the
+    /// first schema that uses it.
     pub fn parse(
         format: Format,
         text: &str,
@@ -328,7 +330,8 @@ impl Schema {
         }
     }
 
-    /// The reasons why this schema cannot read all that `writer` can write. None means that it can.
+    /// Returns the reasons why this schema cannot read all that `writer` can write; empty if it
+    /// can.
     pub fn incompatibilities(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),

@@ -15,6 +15,7 @@ pub(super) fn too_deep() -> SchemaError {
     SchemaError::invalid(format!("the schema is nested too deeply: more than {DEPTH_MAX} levels"))
 }
 
+/// Refuses a schema that is too large, alone or together with its references.
 pub(super) fn check_texts(
     text: &str,
     references: &[Reference<'_>],
@@ -26,10 +27,10 @@ pub(super) fn check_texts(
             "the schema has {size} bytes and must have less than {TEXT_BYTES_MAX}: move parts of it into references"
         )));
     }
-    let all = size + references.iter().map(|reference| reference.text.len()).sum::<usize>();
-    if all > ALL_TEXTS_BYTES_MAX {
+    let total = size + references.iter().map(|reference| reference.text.len()).sum::<usize>();
+    if total > ALL_TEXTS_BYTES_MAX {
         return Err(SchemaError::too_large(format!(
-            "the schema and its references have {all} bytes, and the limit is {ALL_TEXTS_BYTES_MAX}"
+            "the schema and its references have {total} bytes, and the limit is {ALL_TEXTS_BYTES_MAX}"
         )));
     }
     Ok(())

@@ -5,7 +5,14 @@ use crate::{ErrorKind, SchemaError};
 /// A mismatch between a value and its schema. Boxed, because recursive functions return it and their frames must stay
 /// small.
 #[derive(Debug)]
-pub(super) struct Mismatch(Box<(SchemaError, Vec<String>)>);
+pub(super) struct Mismatch(Box<Located>);
+
+#[derive(Debug)]
+struct Located {
+    error: SchemaError,
+    /// The field names and indexes that lead to the error, innermost first.
+    steps: Vec<String>,
+}
 
 impl Mismatch {
     pub(super) fn new(message: impl Into<String>) -> Self {
@@ -18,30 +25,30 @@ impl Mismatch {
     }
 
     pub(super) fn is_fatal(&self) -> bool {
-        self.0.0.kind == ErrorKind::TooLarge
+        self.0.error.kind == ErrorKind::TooLarge
     }
 
     /// The number of path segments from the checked value down to the error.
     pub(super) fn depth(&self) -> usize {
-        self.0.1.len()
+        self.0.steps.len()
     }
 
     /// Adds a field name or an index to the error's path, while the recursion unwinds.
     pub(super) fn within(mut self, step: &str) -> Self {
-        self.0.1.push(short(step).to_owned());
+        self.0.steps.push(short(step).to_owned());
         self
     }
 }
 
 impl From<SchemaError> for Mismatch {
     fn from(error: SchemaError) -> Self {
-        Self(Box::new((error, Vec::new())))
+        Self(Box::new(Located { error, steps: Vec::new() }))
     }
 }
 
 impl From<Mismatch> for SchemaError {
     fn from(mismatch: Mismatch) -> Self {
-        let (mut error, mut steps) = *mismatch.0;
+        let Located { mut error, mut steps } = *mismatch.0;
         if !steps.is_empty() {
             steps.reverse();
             error.message = format!("at /{}: {}", short(&steps.join("/")), error.message);

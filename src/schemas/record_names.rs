@@ -23,8 +23,9 @@ pub struct RecordNames {
 impl RecordNames {
     /// The same as [`Schema::record_name`](crate::Schema::record_name).
     pub fn get(&self, indexes: &[i32]) -> Option<String> {
-        let Some(mut scope) = self.package.as_ref().filter(|_| !indexes.is_empty()) else {
-            return self.first.clone();
+        let mut scope = match &self.package {
+            Some(package) if !indexes.is_empty() => package,
+            _ => return self.first.clone(),
         };
         let mut name = scope.name.clone();
         for index in indexes {

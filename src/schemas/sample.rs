@@ -8,12 +8,13 @@ const VALUES_MAX: usize = 500;
 /// The same for fields that cannot be left out. A schema that goes on beyond these has no sample.
 const REQUIRED_FACTOR: usize = 10;
 
-/// The values that a sample has so far.
+/// Counts the values that a sample has so far.
 #[derive(Default)]
 pub(crate) struct Budget(Cell<usize>);
 
 impl Budget {
-    /// Counts a value at this level. Returns whether it may have optional parts; none if the sample must be given up.
+    /// Counts a value at the level `depth`. Returns whether it may have optional parts, or `None`
+    /// if the sample must be given up.
     pub(crate) fn spend(&self, depth: usize) -> Option<bool> {
         let values = self.0.replace(self.0.get() + 1);
         let is_within = |factor| depth < DEPTH_MAX * factor && values < VALUES_MAX * factor;

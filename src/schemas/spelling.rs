@@ -68,22 +68,24 @@ pub(crate) fn indented(text: &str) -> Option<String> {
     Some(out)
 }
 
+/// Appends `json` to `out`, with its nested lines indented for the level `depth`.
 fn indent(json: &Json, depth: usize, out: &mut String) {
     let begin_line = |mark: char, depth: usize, out: &mut String| {
         out.extend([mark, '\n']);
         out.push_str(&"  ".repeat(depth));
     };
+
     let close = match json {
         Json::Array(items) if !items.is_empty() => {
-            for (at, item) in items.iter().enumerate() {
-                begin_line(if at == 0 { '[' } else { ',' }, depth + 1, out);
+            for (index, item) in items.iter().enumerate() {
+                begin_line(if index == 0 { '[' } else { ',' }, depth + 1, out);
                 indent(item, depth + 1, out);
             }
             ']'
         }
         Json::Object(entries) if !entries.is_empty() => {
-            for (at, (key, value)) in entries.iter().enumerate() {
-                begin_line(if at == 0 { '{' } else { ',' }, depth + 1, out);
+            for (index, (key, value)) in entries.iter().enumerate() {
+                begin_line(if index == 0 { '{' } else { ',' }, depth + 1, out);
                 out.push_str(&Json::text(key).print(Fractions::Spelled));
                 out.push_str(": ");
                 indent(value, depth + 1, out);
@@ -96,6 +98,7 @@ fn indent(json: &Json, depth: usize, out: &mut String) {
         }
         _ => return out.push_str(&json.print(Fractions::Spelled)),
     };
+
     out.push('\n');
     out.push_str(&"  ".repeat(depth));
     out.push(close);
@@ -109,6 +112,8 @@ fn is_short_fraction(text: &str) -> bool {
         && Decimal::parse(text).is_some_and(|number| number.significant_digits() <= KEPT_DIGITS)
 }
 
+/// Finds the numbers in a JSON text that have too many digits for a double. The text is parsed only
+/// if it has a run of digits that is long enough.
 fn rounded_in(text: &[u8]) -> Result<Rounded, SchemaError> {
     let mut rounded = Rounded::new();
     let mut runs = text.split(|byte| !matches!(byte, b'0'..=b'9' | b'.'));
@@ -125,8 +130,16 @@ fn add_rounded(json: &Json, rounded: &mut Rounded) {
             let nearest = json.as_number().filter(|number| number.is_f64() && digits > KEPT_DIGITS);
             rounded.extend(nearest.and_then(|number| number.as_f64()).map(f64::to_bits));
         }
-        Json::Array(items) => items.iter().for_each(|item| add_rounded(item, rounded)),
-        Json::Object(entries) => entries.iter().for_each(|(_, value)| add_rounded(value, rounded)),
+        Json::Array(items) => {
+            for item in items {
+                add_rounded(item, rounded);
+            }
+        }
+        Json::Object(entries) => {
+            for (_, value) in entries {
+                add_rounded(value, rounded);
+            }
+        }
         _ => {}
     }
 }

@@ -18,7 +18,8 @@ pub struct Quoting {
 }
 
 impl Quoting {
-    /// Whether the next byte belongs to a string.
+    /// Consumes the next byte of the text, and returns whether it belongs to a string, quotes
+    /// included.
     #[inline]
     pub const fn covers(&mut self, byte: u8) -> bool {
         let was_inside = self.is_inside;

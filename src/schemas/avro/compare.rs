@@ -9,7 +9,7 @@ use crate::{ADVICE, Incompatibility, READER, WRITER};
 
 pub(super) fn compare(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {
     let rules = Rules { readers: &reader.types, writers: &writer.types };
-    Comparison::run((reader.root, writer.root), |pair, run| rules.judge(pair, run), explain)
+    Comparison::run(reader.root, writer.root, |pair, run| rules.judge(pair, run), explain)
 }
 
 struct Rules<'a> {
@@ -22,11 +22,12 @@ fn pair(reader: Id, writer: Id) -> Pair {
 }
 
 impl Rules<'_> {
+    /// Judges whether one type of the reader can read one type of the writer.
     fn judge(&self, ids: Pair, run: &mut Comparison) {
         let reader = &self.readers[ids.reader];
         let writer = &self.writers[ids.writer];
         if reader.keyword() == writer.keyword() {
-            names(reader, writer, run);
+            check_names(reader, writer, run);
         }
         match (&reader.kind, &writer.kind) {
             (Kind::Union(branches), _) => self.union(branches, ids.writer, run),
@@ -35,15 +36,15 @@ impl Rules<'_> {
                     run.require(pair(ids.reader, *branch), || format!("/{position}"));
                 }
             }
-            (Kind::Primitive(reader), Kind::Primitive(writer)) if reads(*reader, *writer) => {}
+            (Kind::Primitive(reader), Kind::Primitive(writer)) if can_read(*reader, *writer) => {}
             (Kind::Array(reader), Kind::Array(writer)) => {
                 run.require(pair(*reader, *writer), || "/items".to_owned());
             }
             (Kind::Map(reader), Kind::Map(writer)) => {
                 run.require(pair(*reader, *writer), || "/values".to_owned());
             }
-            (Kind::Record(reader), Kind::Record(writer)) => fields(reader, writer, run),
-            (Kind::Enum(reader), Kind::Enum(writer)) => symbols(reader, writer, run),
+            (Kind::Record(reader), Kind::Record(writer)) => check_fields(reader, writer, run),
+            (Kind::Enum(reader), Kind::Enum(writer)) => check_symbols(reader, writer, run),
             (Kind::Fixed(reader), Kind::Fixed(writer)) => {
                 if reader != writer {
                     let detail = format!("expected: {writer}, found: {reader}");
@@ -61,6 +62,8 @@ impl Rules<'_> {
 
     /// Checks that a reader union has a branch for each type of the writer. Named branches are matched by name.
     fn union(&self, branches: &[Id], writer: Id, run: &mut Comparison) {
+        // The reader's branches by their simple names and their aliases. Unnamed ones are under
+        // `None`.
         let mut by_name: HashMap<Option<&str>, Vec<Id>> = HashMap::new();
         for branch in branches {
             let name = self.readers[*branch].name.as_ref();
@@ -70,6 +73,7 @@ impl Rules<'_> {
                 by_name.entry(key).or_default().push(*branch);
             }
         }
+
         let (written, is_union) = match &self.writers[writer].kind {
             Kind::Union(ids) => (ids.as_slice(), true),
             _ => (std::slice::from_ref(&writer), false),
@@ -83,6 +87,7 @@ impl Rules<'_> {
             if run.first_fit(candidates.clone().map(|branch| pair(*branch, *id))).is_some() {
                 continue;
             }
+
             let path = if is_union { format!("/{position}") } else { String::new() };
             let detail =
                 format!("reader union lacking writer type: {}", writer.keyword().to_uppercase());
@@ -96,7 +101,8 @@ impl Rules<'_> {
     }
 }
 
-fn reads(reader: Primitive, writer: Primitive) -> bool {
+/// Whether `writer` is the type `reader`, or can be promoted to it.
+fn can_read(reader: Primitive, writer: Primitive) -> bool {
     use Primitive::{Bytes, Double, Float, Int, Long, String};
     reader == writer
         || matches!(
@@ -109,7 +115,9 @@ fn reads(reader: Primitive, writer: Primitive) -> bool {
         )
 }
 
-fn names(reader: &Type, writer: &Type, run: &mut Comparison) {
+/// Checks that two named types have the same simple name, or that the reader has the writer's full
+/// name as an alias.
+fn check_names(reader: &Type, writer: &Type, run: &mut Comparison) {
     let (Some(reader), Some(writer)) = (&reader.name, &writer.name) else { return };
     run.spend_on(&reader.full);
     run.spend((1 + reader.aliases.len()) * (1 + writer.full.len() / 32));
@@ -120,7 +128,9 @@ fn names(reader: &Type, writer: &Type, run: &mut Comparison) {
     }
 }
 
-fn fields(reader: &Record, writer: &Record, run: &mut Comparison) {
+/// Checks that each field of the reader has a default, or matches exactly one compatible field of
+/// the writer by its name or its aliases.
+fn check_fields(reader: &Record, writer: &Record, run: &mut Comparison) {
     for (position, field) in reader.fields.iter().enumerate() {
         let aliases = field.aliases.iter().filter(|alias| **alias != field.name);
         let names = aliases.chain([&field.name]).inspect(|name| run.spend_on(name));
@@ -138,7 +148,8 @@ fn fields(reader: &Record, writer: &Record, run: &mut Comparison) {
     }
 }
 
-fn symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
+/// Checks that the reader knows all of the writer's symbols, unless it has a default.
+fn check_symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
     if reader.default.is_some() {
         return;
     }
@@ -151,6 +162,8 @@ fn symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
     }
 }
 
+/// Words a finding in the shape of Confluent's messages. Each kind has two pieces of advice: for a
+/// new schema that is the reader, and for one that is the writer.
 fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let (problem, advice) = match kind {
@@ -206,6 +219,7 @@ fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
             ],
         ),
     };
+
     let template = format!(
         "{{errorType:'{kind}', description:'{problem} (path '{path}'). {ADVICE}', additionalInfo:'{detail}'}}"
     );

@@ -15,6 +15,7 @@ use crate::mismatch::Mismatch;
 pub(super) enum Form {
     /// Avro's JSON encoding: `{"int": 1}` in a union, and logical types as they are stored.
     Standard,
+    /// For people: unions have no wrapper, and logical types are dates and decimals.
     Readable,
 }
 
@@ -34,6 +35,7 @@ pub(super) fn decode(
 
 pub(super) struct Decoder<'a> {
     pub(super) types: &'a [Type],
+    /// The bytes of the payload that are not decoded yet.
     pub(super) rest: &'a [u8],
     pub(super) form: Form,
     pub(super) budget: Budget,
@@ -44,6 +46,7 @@ fn cut_off() -> Mismatch {
 }
 
 impl<'a> Decoder<'a> {
+    /// Decodes the next value, which has the type `id` and is nested `depth` levels deep.
     pub(super) fn value(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
         self.budget.spend(64)?;
         if depth > VALUE_DEPTH_MAX {
@@ -51,12 +54,13 @@ impl<'a> Decoder<'a> {
                 "the record is nested too deeply: more than {VALUE_DEPTH_MAX} levels"
             )));
         }
-        let this = &self.types[id];
-        match &this.kind {
-            Kind::Primitive(primitive) => self.primitive(*primitive, this.logical),
-            Kind::Fixed(size) => self.bytes(*size, this.logical),
-            Kind::Enum(this) => {
-                let symbol = self.choose(&this.symbols, "symbol of the enum")?;
+
+        let value_type = &self.types[id];
+        match &value_type.kind {
+            Kind::Primitive(primitive) => self.primitive(*primitive, value_type.logical),
+            Kind::Fixed(size) => self.bytes(*size, value_type.logical),
+            Kind::Enum(enumeration) => {
+                let symbol = self.choose(&enumeration.symbols, "symbol of the enum")?;
                 self.text(symbol).map(Value::String)
             }
             Kind::Array(id) => self.array(*id, depth + 1),
@@ -74,6 +78,8 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    /// Decodes the next value of a primitive type. In the readable form, `logical` shapes the
+    /// result.
     pub(super) fn primitive(
         &mut self,
         primitive: Primitive,
@@ -90,8 +96,7 @@ impl<'a> Decoder<'a> {
                 if primitive == Primitive::Int && i32::try_from(number).is_err() {
                     return Err(Mismatch::new("the number is too large for an int"));
                 }
-                let logical = logical.filter(|_| self.form == Form::Readable);
-                let text = logical.and_then(|logical| logical.show_number(number));
+                let text = self.readable(logical).and_then(|logical| logical.show_number(number));
                 text.map_or(number.into(), Value::String)
             }
             Primitive::Float => double_value(widen(f32::from_le_bytes(self.chunk()?))),
@@ -135,7 +140,9 @@ impl<'a> Decoder<'a> {
         Ok(Value::Object(values))
     }
 
-    /// Whether an array or map has another element. Blocks begin with a count; a negative one is followed by a size.
+    /// Returns whether an array or a map has another element. `left` counts the elements that
+    /// remain in the current block, and starts at 0. A block begins with its count, and a negative
+    /// count is followed by the block's size in bytes.
     pub(super) fn has_next(&mut self, left: &mut u64) -> Result<bool, Mismatch> {
         if *left == 0 {
             let count = self.long()?;
@@ -144,9 +151,19 @@ impl<'a> Decoder<'a> {
             }
             *left = count.unsigned_abs();
         }
-        Ok(left.checked_sub(1).map(|fewer| *left = fewer).is_some())
+        if *left == 0 {
+            return Ok(false);
+        }
+        *left -= 1;
+        Ok(true)
     }
 
+    /// Returns `logical` if values are decoded into the readable form.
+    fn readable(&self, logical: Option<Logical>) -> Option<Logical> {
+        if self.form == Form::Readable { logical } else { None }
+    }
+
+    /// Reads an index, and returns that entry of `choices`. `noun` names an entry in the error.
     pub(super) fn choose<'c, T>(
         &mut self,
         choices: &'c [T],
@@ -161,8 +178,7 @@ impl<'a> Decoder<'a> {
     fn bytes(&mut self, length: usize, logical: Option<Logical>) -> Result<Value, Mismatch> {
         let bytes = self.take(length)?;
         self.budget.spend(length)?;
-        let logical = logical.filter(|_| self.form == Form::Readable);
-        let readable = logical.and_then(|logical| logical.show_bytes(bytes));
+        let readable = self.readable(logical).and_then(|logical| logical.show_bytes(bytes));
         Ok(readable
             .unwrap_or_else(|| Value::String(bytes.iter().copied().map(char::from).collect())))
     }

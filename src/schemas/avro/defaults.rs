@@ -12,6 +12,7 @@ use crate::mismatch::short;
 /// describe a huge value.
 const STEPS_MAX: usize = 2_000_000;
 
+/// Fails for the first field of any record in `types` whose default does not fit its type.
 pub(super) fn check(types: &[Type]) -> Result<(), SchemaError> {
     let mut checker = Checker { types, steps: 0 };
     for owner in types {
@@ -54,10 +55,10 @@ impl Checker<'_> {
             (Kind::Primitive(primitive), _) => Some(is_primitive(*primitive, value)),
             (Kind::Enum(_) | Kind::Fixed(_), Json::String(_)) => Some(true),
             (Kind::Array(id), Json::Array(items)) => {
-                self.all(items.iter().map(|item| (*id, Some(item))), depth)
+                self.all_fit(items.iter().map(|item| (*id, Some(item))), depth)
             }
             (Kind::Map(id), Json::Object(entries)) => {
-                self.all(entries.iter().map(|(_, value)| (*id, Some(value))), depth)
+                self.all_fit(entries.iter().map(|(_, value)| (*id, Some(value))), depth)
             }
             (Kind::Record(record), Json::Object(entries)) => {
                 self.steps += entries.iter().map(|(key, _)| 1 + key.len() / 32).sum::<usize>();
@@ -65,10 +66,11 @@ impl Checker<'_> {
                     .iter()
                     .filter_map(|(key, value)| Some((*record.positions.get(key)?, value)))
                     .collect();
+                // A field that the value lacks takes its own default.
                 let fields = record.fields.iter().enumerate().map(|(position, field)| {
                     (field.id, given.get(&position).copied().or(field.default.as_ref()))
                 });
-                self.all(fields, depth)
+                self.all_fit(fields, depth)
             }
             (Kind::Union(branches), _) => {
                 for branch in branches {
@@ -82,7 +84,8 @@ impl Checker<'_> {
         }
     }
 
-    fn all<'v>(
+    /// Whether each of `parts` has a value that fits its type; `None` if a limit is reached.
+    fn all_fit<'v>(
         &mut self,
         parts: impl Iterator<Item = (Id, Option<&'v Json>)>,
         depth: usize,

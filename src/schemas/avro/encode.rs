@@ -13,6 +13,8 @@ use crate::limits::{Budget, VALUE_DEPTH_MAX};
 use crate::mismatch::{Mismatch, kind_of, short};
 use crate::spelling::Rounded;
 
+/// Appends the binary encoding of `value` to `out`. `rounded` has the numbers that lost digits when
+/// the JSON was parsed, which a decimal must refuse.
 pub(super) fn encode(
     schema: &AvroSchema,
     value: &Value,
@@ -24,6 +26,7 @@ pub(super) fn encode(
     let mut encoder = Encoder { types: &schema.types, rounded, out, budget, is_default: false };
     encoder.value(schema.root, value, 0)?;
     if schema.is_bare_bytes() {
+        // Remove the length, as Confluent's serializers do.
         let mut bytes = &out[start..];
         read_zigzag(&mut bytes);
         let end = out.len() - bytes.len();
@@ -42,9 +45,14 @@ struct Encoder<'a> {
     is_default: bool,
 }
 
-fn expected(this: &Type, value: &Value) -> Mismatch {
-    let readable = if this.logical.is_some() { " or a valid text of its logical type" } else { "" };
-    Mismatch::new(format!("expected {}{readable}, found {}", short(this.label()), kind_of(value)))
+fn expected(value_type: &Type, value: &Value) -> Mismatch {
+    let readable =
+        if value_type.logical.is_some() { " or a valid text of its logical type" } else { "" };
+    Mismatch::new(format!(
+        "expected {}{readable}, found {}",
+        short(value_type.label()),
+        kind_of(value)
+    ))
 }
 
 impl Encoder<'_> {
@@ -54,6 +62,7 @@ impl Encoder<'_> {
         self.budget.spend(bytes).map_err(error)
     }
 
+    /// Encodes `value` as the type `id`. `depth` is the level at which it is nested.
     fn value(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Mismatch> {
         self.spend(32 + value.as_str().map_or(0, str::len))?;
         if depth > VALUE_DEPTH_MAX {
@@ -61,6 +70,7 @@ impl Encoder<'_> {
                 "the value is nested too deeply: more than {VALUE_DEPTH_MAX} levels"
             )));
         }
+
         let types = self.types;
         match (&types[id].kind, value) {
             (Kind::Union(branches), _) => self.union(branches, value, depth),
@@ -78,7 +88,7 @@ impl Encoder<'_> {
                 self.begin_block(values.len());
                 for (key, value) in values {
                     self.spend(key.len())?;
-                    self.sized(key.as_bytes());
+                    self.write_with_length(key.as_bytes());
                     self.value(*id, value, depth + 1).map_err(|error| error.within(key))?;
                 }
                 self.out.push(0);
@@ -88,17 +98,18 @@ impl Encoder<'_> {
         }
     }
 
-    fn scalar(&mut self, this: &Type, value: &Value) -> Result<(), Mismatch> {
-        let wrong = || expected(this, value);
-        match (&this.kind, value) {
+    /// Encodes `value` as a primitive, a fixed or an enum type. Any other type is a mismatch.
+    fn scalar(&mut self, value_type: &Type, value: &Value) -> Result<(), Mismatch> {
+        let wrong = || expected(value_type, value);
+        match (&value_type.kind, value) {
             (Kind::Primitive(Primitive::Null), Value::Null) => {}
             (Kind::Primitive(Primitive::Boolean), Value::Bool(value)) => {
                 self.out.push((*value).into())
             }
             (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
-                let readable = || this.logical?.read_number(value.as_str()?);
+                let readable = || value_type.logical?.read_number(value.as_str()?);
                 let number = integer(value).or_else(readable).ok_or_else(wrong)?;
-                if this.is(Primitive::Int) && i32::try_from(number).is_err() {
+                if value_type.is(Primitive::Int) && i32::try_from(number).is_err() {
                     return Err(Mismatch::new("the number is too large for an int"));
                 }
                 write_zigzag(number, self.out);
@@ -114,12 +125,14 @@ impl Encoder<'_> {
                 self.out.extend(double_in(value).ok_or_else(wrong)?.to_le_bytes());
             }
             (Kind::Primitive(Primitive::String), Value::String(text)) => {
-                self.sized(text.as_bytes())
+                self.write_with_length(text.as_bytes())
             }
-            (Kind::Primitive(Primitive::Bytes), _) => self.sized(&self.bytes(this, value, None)?),
+            (Kind::Primitive(Primitive::Bytes), _) => {
+                self.write_with_length(&self.bytes(value_type, value, None)?)
+            }
             (Kind::Fixed(size), _) => {
                 self.spend(*size)?;
-                let bytes = self.bytes(this, value, Some(*size))?;
+                let bytes = self.bytes(value_type, value, Some(*size))?;
                 if bytes.len() != *size {
                     return Err(Mismatch::new(format!(
                         "expected {size} bytes, found {}",
@@ -133,7 +146,7 @@ impl Encoder<'_> {
                     Mismatch::new(format!(
                         "\"{}\" is not a symbol of {}",
                         short(symbol),
-                        short(this.label())
+                        short(value_type.label())
                     ))
                 })?;
                 write_zigzag(*position as i64, self.out);
@@ -143,19 +156,27 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn bytes(&self, this: &Type, value: &Value, size: Option<usize>) -> Result<Vec<u8>, Mismatch> {
-        if let Some(logical) = this.logical
+    /// Converts a value of the type `bytes` or of a fixed type with `size`: from the readable form
+    /// of its logical type, or else from a string with one character for each byte.
+    fn bytes(
+        &self,
+        value_type: &Type,
+        value: &Value,
+        size: Option<usize>,
+    ) -> Result<Vec<u8>, Mismatch> {
+        if let Some(logical) = value_type.logical
             && !self.is_default
             && let Some(bytes) =
                 logical.read_bytes(value, size, self.rounded).map_err(Mismatch::new)?
         {
             return Ok(bytes);
         }
-        let text = value.as_str().ok_or_else(|| expected(this, value))?;
+        let text = value.as_str().ok_or_else(|| expected(value_type, value))?;
         let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
         bytes.map_err(|_| Mismatch::new("bytes are written as characters from \\u0000 to \\u00ff"))
     }
 
+    /// Encodes the fields of a record in the schema's order. Missing fields take their defaults.
     fn record(
         &mut self,
         record: &Record,
@@ -168,11 +189,12 @@ impl Encoder<'_> {
                 return Err(Mismatch::new(format!("the schema has no field \"{}\"", short(key))));
             }
         }
+
         for field in &record.fields {
             self.spend(field.name.len() / 8)?;
             match values.get(&field.name) {
                 Some(value) => {
-                    self.value(field.id, value, depth).map_err(|e| e.within(&field.name))?
+                    self.value(field.id, value, depth).map_err(|error| error.within(&field.name))?
                 }
                 None => self.default(field, depth)?,
             }
@@ -204,11 +226,13 @@ impl Encoder<'_> {
             let named = branches.iter().position(|id| types[*id].label() == label)?;
             Some((named, inner))
         });
+
         // Float branches are tried last: a float would round a number that a later branch keeps exactly.
-        let is_late =
-            |position: &usize| !self.is_default && types[branches[*position]].is(Primitive::Float);
-        let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(is_late);
+        let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(|&position| {
+            !self.is_default && types[branches[position]].is(Primitive::Float)
+        });
         let bare = early.into_iter().chain(late).map(|position| (position, value));
+
         let start = self.out.len();
         let mut best = None::<Mismatch>;
         for (attempt, (position, value)) in wrapped.into_iter().chain(bare).enumerate() {
@@ -218,7 +242,10 @@ impl Encoder<'_> {
             if error.is_fatal() {
                 return Err(error);
             }
-            // Keeps the error of the union branch that the user most likely meant.
+
+            // Keep the error of the branch that the user most likely meant: the only one besides
+            // null, the one that the wrapper names, or one that failed only further inside the
+            // value.
             let is_only = branches.len() == 2 && types[branches[1 - position]].is(Primitive::Null);
             let is_meant = is_only || (attempt == 0 && wrapped.is_some()) || error.depth() > 0;
             if is_meant && best.is_none() {
@@ -244,7 +271,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn sized(&mut self, bytes: &[u8]) {
+    fn write_with_length(&mut self, bytes: &[u8]) {
         write_zigzag(bytes.len() as i64, self.out);
         self.out.extend(bytes);
     }

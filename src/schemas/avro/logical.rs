@@ -36,18 +36,19 @@ pub(crate) enum Logical {
 
 impl Logical {
     /// Parses the logical type. As in Avro, one that is unknown or does not match the stored type is ignored.
-    pub(super) fn of(json: &Json, kind: &Kind) -> Option<Self> {
+    pub(super) fn parse(json: &Json, kind: &Kind) -> Option<Self> {
         use Primitive::{Bytes, Int, Long, String};
         let name = json.get("logicalType")?.as_str()?;
         Some(match (name, kind) {
             ("decimal", Kind::Primitive(Bytes) | Kind::Fixed(_)) => {
                 let precision = json.get("precision")?.as_integer::<u32>()?;
                 let scale = json.get("scale").map_or(Some(0), Json::as_integer)?;
-                let room = match kind {
+                let precision_max = match kind {
                     Kind::Fixed(size) => 2_f64.log10() * (8.0 * *size as f64 - 1.0),
                     _ => f64::from(i32::MAX),
                 };
-                let is_valid = precision > 0 && scale <= precision && f64::from(precision) <= room;
+                let is_valid =
+                    precision > 0 && scale <= precision && f64::from(precision) <= precision_max;
                 is_valid.then_some(Self::Decimal { precision, scale })?
             }
             ("date", Kind::Primitive(Int)) => Self::Date,
@@ -86,6 +87,8 @@ impl Logical {
         }
     }
 
+    /// Parses a date or a time in ISO 8601 to its stored number. A timestamp must have a zone,
+    /// unless it is local.
     pub(crate) fn read_number(self, text: &str) -> Option<i64> {
         match self {
             Self::Date => read_date(text),
@@ -108,6 +111,8 @@ impl Logical {
         }
     }
 
+    /// The readable form of a decimal or a UUID. A decimal that a double would round becomes a
+    /// string.
     pub(super) fn show_bytes(self, bytes: &[u8]) -> Option<Value> {
         match self {
             Self::Decimal { scale, .. } => {
@@ -121,7 +126,9 @@ impl Logical {
         }
     }
 
-    /// The bytes for a readable value, or `Ok(None)` if the value is to be taken as bytes. `size` is that of a fixed.
+    /// Converts the readable form of a decimal or a UUID to its bytes. Returns `Ok(None)` if
+    /// `value` is not such a form, and must be taken as plain bytes. `size` is the size of a fixed
+    /// type.
     pub(super) fn read_bytes(
         self,
         value: &Value,
@@ -146,6 +153,7 @@ impl Logical {
             _ => return Ok(None),
         };
         let Some(decimal) = Decimal::parse(&text) else { return Ok(None) };
+
         // JSON parsing may have rounded a number with many digits to one with few.
         let was_long = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
         if value.is_f64() && (was_long || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
@@ -159,14 +167,17 @@ impl Logical {
             .ok_or_else(|| {
                 format!("the decimal may have {precision} digits, {scale} of them after the point")
             })?;
-        let repeated = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
-        let length = size.unwrap_or(16 - (repeated as usize - 1) / 8);
+
+        // Two's complement, big-endian: as short as possible, or sign-extended to the fixed size.
+        let sign_bits = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
+        let length = size.unwrap_or(16 - (sign_bits as usize - 1) / 8);
         let mut bytes = vec![if number < 0 { 0xff } else { 0 }; length.saturating_sub(16)];
         bytes.extend(&number.to_be_bytes()[16 - length.min(16)..]);
         Ok(Some(bytes))
     }
 }
 
+/// Whether `unscaled` has at most `precision` digits.
 pub(crate) fn has_room(unscaled: i128, precision: u32) -> bool {
     unscaled.unsigned_abs().checked_ilog10().unwrap_or(0) < precision
 }
@@ -188,9 +199,12 @@ fn show_time(number: i64, digits: u32) -> Option<String> {
         .then(|| format!("{}.{fraction:0width$}", show_clock(seconds)))
 }
 
+/// Parses a number of exactly `count` digits.
 fn read_digits(text: &str, count: usize) -> Option<i64> {
-    (text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit()))
-        .then(|| text.parse().ok())?
+    if text.len() != count || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 fn read_date(text: &str) -> Option<i64> {

@@ -13,7 +13,7 @@ use crate::masking::{Approval, CUT_OFF, Hidden, Misfit, Outcome, Output, TOO_DEE
 /// The value for `uuid`, whose readers refuse an empty string.
 const NIL_UUID: &[u8] = b"\x4800000000-0000-0000-0000-000000000000";
 
-/// The encoding of a type.
+/// How to read over the binary encoding of a type. The ids are indexes into `AvroPlan::steps`.
 enum Step {
     Fixed(usize),
     Number,
@@ -24,6 +24,7 @@ enum Step {
     Record(Box<[Member]>),
 }
 
+/// A field of a record in a plan.
 struct Member {
     id: Id,
     /// The bytes that replace the value, if the field is hidden.
@@ -41,27 +42,34 @@ pub(crate) struct AvroPlan {
 }
 
 impl AvroSchema {
-    /// The outline, with a record for each type.
+    /// Returns the outline of this schema: a record for each type, at the type's id, and a last one
+    /// whose only field is the whole value.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
-        let holding = |id, mut field: Field| {
+        let with_type = |id, mut field: Field| {
             self.describe(id, hidden, &mut field);
             field
         };
-        let records = self.types.iter().map(|this| {
-            let Some(name) = &this.name else { return Record::default() };
+        let records = self.types.iter().map(|avro_type| {
+            let Some(name) = &avro_type.name else { return Record::default() };
             let names = [&name.full].into_iter().chain(&name.aliases).cloned().collect();
-            let named =
-                Record { names, is_tagged: hidden.is_among(&this.properties), ..Record::default() };
-            let Kind::Record(record) = &this.kind else { return Record { is_leaf: true, ..named } };
+            let named = Record {
+                names,
+                is_tagged: hidden.is_among(&avro_type.properties),
+                ..Record::default()
+            };
+            let Kind::Record(record) = &avro_type.kind else {
+                return Record { is_leaf: true, ..named };
+            };
             let fields = record.fields.iter().map(|field| {
                 let names = [&field.name].into_iter().chain(&field.aliases).cloned().collect();
                 let is_tagged = hidden.is_among(&field.properties);
-                holding(field.id, Field { names, is_tagged, ..Field::default() })
+                with_type(field.id, Field { names, is_tagged, ..Field::default() })
             });
             Record { fields: fields.collect(), ..named }
         });
+
         let whole =
-            Record { fields: vec![holding(self.root, Field::default())], ..Record::default() };
+            Record { fields: vec![with_type(self.root, Field::default())], ..Record::default() };
         Outline(records.chain([whole]).collect())
     }
 
@@ -70,12 +78,21 @@ impl AvroSchema {
         match &self.types[id].kind {
             Kind::Record(_) | Kind::Enum(_) | Kind::Fixed(_) => return field.holds.push(id),
             Kind::Array(inner) | Kind::Map(inner) => self.describe(*inner, hidden, field),
-            Kind::Union(all) => all.iter().for_each(|one| self.describe(*one, hidden, field)),
+            Kind::Union(branches) => {
+                for branch in branches {
+                    self.describe(*branch, hidden, field);
+                }
+            }
             Kind::Primitive(_) => {}
         }
         field.is_tagged |= hidden.is_among(&self.types[id].properties);
     }
 
+    /// Compiles the plan that blanks the fields in `hidden`, and those that `approval` does not
+    /// list.
+    ///
+    /// `without` has, for each tag with pseudonyms, the fields that the other tags hide. A field
+    /// that only such a tag hides gets pseudonyms instead, if its type allows that.
     pub(crate) fn plan(
         &self,
         hidden: &HashSet<Place>,
@@ -85,6 +102,7 @@ impl AvroSchema {
     ) -> Result<AvroPlan, SchemaError> {
         let mut steps = Vec::new();
         let mut bytes = 0;
+        // A type gets a step for each approval under which it occurs. `states` numbers these pairs.
         let mut states = Numbered::new(Vec::new());
         let mut member = |states: &mut Numbered<_>, place: Place, id: Id, approval: Approval| {
             work.spend(16 + approval.cost())?;
@@ -96,13 +114,17 @@ impl AvroSchema {
                 return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
             }
             bytes += 64 + size_of::<Member>() + blank.len();
+
             let pseudonym = without.iter().position(|hidden| !hidden.contains(&place));
+            let may_be_hashed =
+                pseudonym.is_some() && is_hidden && is_approved && self.can_be_hashed(id);
             Ok(Member {
                 id: states.number((id, if is_hidden { Approval::All } else { approval })),
                 blank: is_hidden.then(|| blank.into()),
-                pseudonym: pseudonym.filter(|_| is_hidden && is_approved && self.can_be_hashed(id)),
+                pseudonym: if may_be_hashed { pseudonym } else { None },
             })
         };
+
         let whole = member(&mut states, (self.types.len(), 0), self.root, approval.clone())?;
         while let Some((id, approval)) = states.values.get(steps.len()).cloned() {
             let mut inner = |id: &Id| states.number((*id, approval.clone()));
@@ -126,6 +148,7 @@ impl AvroSchema {
                 }
             });
         }
+
         steps.push(Step::Record([whole].into()));
         let has_hidden = reaches_hidden(&steps);
         Ok(AvroPlan { steps, has_hidden, is_bare_bytes: self.is_bare_bytes(), bytes })
@@ -136,26 +159,28 @@ impl AvroSchema {
         match &self.types[id].kind {
             Kind::Record(_) | Kind::Primitive(Primitive::Null) => true,
             Kind::Array(items) => self.holds_only_records(*items),
-            Kind::Union(all) => all.iter().all(|one| self.holds_only_records(*one)),
+            Kind::Union(branches) => branches.iter().all(|branch| self.holds_only_records(*branch)),
             _ => false,
         }
     }
 
     /// Whether each value of a type can be replaced by pseudonyms. Smaller numbers would collide.
     fn can_be_hashed(&self, id: Id) -> bool {
-        let this = &self.types[id];
-        match &this.kind {
+        let avro_type = &self.types[id];
+        match &avro_type.kind {
             Kind::Primitive(Primitive::Null | Primitive::String) => true,
             Kind::Primitive(Primitive::Bytes | Primitive::Long) => {
-                this.properties.iter().all(|it| it.0 != "logicalType")
+                avro_type.properties.iter().all(|(name, _)| name != "logicalType")
             }
             Kind::Array(items) => self.can_be_hashed(*items),
-            Kind::Union(all) => all.iter().all(|one| self.can_be_hashed(*one)),
+            Kind::Union(branches) => branches.iter().all(|branch| self.can_be_hashed(*branch)),
             _ => false,
         }
     }
 
-    /// Appends the empty value of a type. False if it would contain one of the records in `open` again.
+    /// Appends the empty value of a type: null where a union allows it, else zero or nothing.
+    /// `open` has the records that are being written. Returns false if the value would contain one
+    /// of them again, and so have no end.
     fn put_empty(
         &self,
         id: Id,
@@ -164,9 +189,10 @@ impl AvroSchema {
         work: &mut Work,
     ) -> Result<bool, SchemaError> {
         work.spend(16)?;
-        let this = &self.types[id];
-        let logical = this.properties.iter().find(|(name, _)| name == "logicalType");
-        match (&this.kind, logical.and_then(|(_, name)| name.as_str())) {
+        let avro_type = &self.types[id];
+        let logical = avro_type.properties.iter().find(|(name, _)| name == "logicalType");
+
+        match (&avro_type.kind, logical.and_then(|(_, name)| name.as_str())) {
             (Kind::Primitive(Primitive::Null), _) => {}
             (Kind::Primitive(Primitive::Float), _) => out.extend([0; 4]),
             (Kind::Primitive(Primitive::Double), _) => out.extend([0; 8]),
@@ -180,12 +206,14 @@ impl AvroSchema {
                 out.resize(out.len() + size, 0);
             }
             (Kind::Enum(symbols), _) => {
-                let default = symbols.default.as_ref().and_then(|it| symbols.positions.get(it));
+                let default =
+                    symbols.default.as_ref().and_then(|symbol| symbols.positions.get(symbol));
                 write_zigzag(default.map_or(0, |index| *index as i64), out);
             }
             (Kind::Union(branches), _) => {
                 work.spend(branches.len())?;
-                let null = branches.iter().position(|it| self.types[*it].is(Primitive::Null));
+                let null =
+                    branches.iter().position(|branch| self.types[*branch].is(Primitive::Null));
                 let start = out.len();
                 for index in null.into_iter().chain(0..branches.len()) {
                     write_zigzag(index as i64, out);
@@ -215,15 +243,17 @@ impl AvroSchema {
 
 /// Whether the whole value can have a hidden field. A reference may define types that it does not use.
 fn reaches_hidden(steps: &[Step]) -> bool {
-    let mut left = vec![steps.len() - 1];
+    let mut to_visit = vec![steps.len() - 1];
     let mut seen = HashSet::new();
-    while let Some(id) = left.pop() {
+    while let Some(id) = to_visit.pop() {
         match &steps[id] {
             _ if !seen.insert(id) => {}
-            Step::Record(members) if members.iter().any(|it| it.blank.is_some()) => return true,
-            Step::Record(members) => left.extend(members.iter().map(|member| member.id)),
-            Step::Array(inner) | Step::Map(inner) => left.push(*inner),
-            Step::Union(branches) => left.extend(branches.iter().copied()),
+            Step::Record(members) if members.iter().any(|member| member.blank.is_some()) => {
+                return true;
+            }
+            Step::Record(members) => to_visit.extend(members.iter().map(|member| member.id)),
+            Step::Array(inner) | Step::Map(inner) => to_visit.push(*inner),
+            Step::Union(branches) => to_visit.extend(branches.iter().copied()),
             Step::Fixed(_) | Step::Number | Step::Bytes => {}
         }
     }
@@ -231,11 +261,14 @@ fn reaches_hidden(steps: &[Step]) -> bool {
 }
 
 impl AvroPlan {
+    /// Copies `payload` to `out`, with the hidden fields replaced. Fails if it does not fit the
+    /// schema.
     pub(crate) fn run(&self, payload: &[u8], out: Output<'_>) -> Result<Outcome, Misfit> {
         let has_hidden = self.has_hidden;
         if self.is_bare_bytes {
             return Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: has_hidden });
         }
+
         let values_left = 16 * payload.len() + 1_024;
         let mut run = Run {
             steps: &self.steps,
@@ -246,6 +279,7 @@ impl AvroPlan {
             has_lost: false,
         };
         run.value::<true>(self.steps.len() - 1, 0)?;
+
         // Avro has no names in its data. If another schema has written them, any field may have a hidden value.
         if !run.rest.is_empty() {
             return Err("it is longer than its schema says");
@@ -255,14 +289,17 @@ impl AvroPlan {
     }
 }
 
+/// The state of masking one payload.
 struct Run<'a, 'o> {
     steps: &'a [Step],
+    /// The payload from the first byte that is not read yet.
     rest: &'a [u8],
     /// The payload from the first byte that is neither copied nor skipped.
     pending: &'a [u8],
     out: Output<'o>,
-    /// A few bytes can announce a billion empty values.
+    /// How many more values may be read. A few bytes can announce a billion empty values.
     values_left: usize,
+    /// Whether a field was blanked, and not replaced by pseudonyms.
     has_lost: bool,
 }
 
@@ -285,6 +322,7 @@ impl Run<'_, '_> {
         }
     }
 
+    /// Reads over a union, a record, an array or a map, and replaces the hidden fields of a record.
     fn nested<const SHOWN: bool>(&mut self, id: Id, depth: usize) -> Result<(), Misfit> {
         if depth > 2 * VALUE_DEPTH_MAX {
             return Err(TOO_DEEP);
@@ -300,6 +338,7 @@ impl Run<'_, '_> {
                     if let Some(tag) = member.pseudonym {
                         return self.hash(member.id, tag);
                     }
+                    // Copy up to the field, skip its bytes, and write the blank in their place.
                     self.has_lost = true;
                     self.flush();
                     self.value::<false>(member.id, depth)?;
@@ -324,7 +363,8 @@ impl Run<'_, '_> {
         }
     }
 
-    /// Replaces the texts and numbers in a value by their pseudonyms.
+    /// Reads a value of the step `id`, and writes it with its texts and numbers replaced by the
+    /// pseudonyms of `tag`.
     fn hash(&mut self, id: Id, tag: usize) -> Result<(), Misfit> {
         self.values_left = self.values_left.checked_sub(1).ok_or("it has too many empty values")?;
         self.flush();
@@ -367,6 +407,7 @@ impl Run<'_, '_> {
         let count = count.checked_neg().ok_or(CUT_OFF)?;
         self.number()?;
         if SHOWN {
+            // Copy up to the block's header, and write a header without the size in its place.
             let after = std::mem::replace(&mut self.rest, before);
             self.flush();
             write_zigzag(count, self.out.bytes);

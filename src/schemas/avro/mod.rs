@@ -32,6 +32,7 @@ use crate::{Incompatibility, Reference, SchemaError, Strictness};
 use logical::Logical;
 use print::Style;
 
+/// The index of a type in `AvroSchema::types`.
 type Id = usize;
 /// The attributes that Avro does not define, in their order.
 type Properties = Vec<(String, Json)>;
@@ -89,6 +90,7 @@ struct Name {
 struct Record {
     is_error: bool,
     fields: Vec<Field>,
+    /// The index in `fields` of each field, by its name.
     positions: HashMap<String, usize>,
 }
 
@@ -125,7 +127,10 @@ impl Primitive {
     ];
 
     fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known)| *known == name).map(|(primitive, _)| *primitive)
+        Self::ALL
+            .iter()
+            .find(|(_, primitive_name)| *primitive_name == name)
+            .map(|(primitive, _)| *primitive)
     }
 }
 
@@ -152,7 +157,7 @@ impl Type {
     }
 
     fn is(&self, primitive: Primitive) -> bool {
-        matches!(self.kind, Kind::Primitive(own) if own == primitive)
+        matches!(self.kind, Kind::Primitive(actual) if actual == primitive)
     }
 }
 

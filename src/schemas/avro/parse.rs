@@ -50,6 +50,8 @@ struct Parser {
 }
 
 impl Parser {
+    /// Parses the text of a schema or of a reference, and returns its top-level type. All names
+    /// that it uses must be defined by its end.
     fn document(&mut self, text: &str) -> Parsed<Id> {
         let root = self.schema(&read_schema(text, Comments::Allowed)?, "", 0)?;
         match self.undefined.iter().min() {
@@ -66,34 +68,38 @@ impl Parser {
         self.types.len() - 1
     }
 
-    fn schema(&mut self, json: &Json, space: &str, depth: usize) -> Parsed<Id> {
+    /// Parses a type in the enclosing `namespace`, and returns its id.
+    fn schema(&mut self, json: &Json, namespace: &str, depth: usize) -> Parsed<Id> {
         let keyword = match json {
-            Json::String(name) => return self.find(name, space),
-            Json::Array(branches) => return self.union(branches, space, depth),
+            Json::String(name) => return self.find(name, namespace),
+            Json::Array(branches) => return self.union(branches, namespace, depth),
             _ => required(json, "a schema", "type", "a string", Json::as_str)?,
         };
+
         let mut name = None;
         let kind = match keyword {
             "array" | "map" | "record" | "error" if depth == DEPTH_MAX => return Err(too_deep()),
-            "array" => Kind::Array(self.inner(json, "items", space, depth)?),
-            "map" => Kind::Map(self.inner(json, "values", space, depth)?),
+            "array" => Kind::Array(self.inner(json, "items", namespace, depth)?),
+            "map" => Kind::Map(self.inner(json, "values", namespace, depth)?),
             "record" | "error" | "enum" | "fixed" => {
-                let full = &name.insert(self.name(json, space)?).full;
+                let full = &name.insert(self.name(json, namespace)?).full;
                 self.named(keyword, json, full, depth)?
             }
             _ => match Primitive::from_name(keyword) {
                 Some(primitive) => Kind::Primitive(primitive),
-                None => return self.find(keyword, space),
+                None => return self.find(keyword, namespace),
             },
         };
         self.define(json, kind, name)
     }
 
-    fn inner(&mut self, json: &Json, key: &str, space: &str, depth: usize) -> Parsed<Id> {
+    /// Parses the type of an array's `items` or of a map's `values`, as `key` says.
+    fn inner(&mut self, json: &Json, key: &str, namespace: &str, depth: usize) -> Parsed<Id> {
         let owner = if key == "items" { "an array" } else { "a map" };
-        self.schema(required(json, owner, key, "a schema", Some)?, space, depth + 1)
+        self.schema(required(json, owner, key, "a schema", Some)?, namespace, depth + 1)
     }
 
+    /// Parses the definition of a record, an enum or a fixed type whose full name is `full`.
     fn named(&mut self, keyword: &str, json: &Json, full: &str, depth: usize) -> Parsed<Kind> {
         let owner = format!("the {keyword} {}", short(full));
         match keyword {
@@ -105,10 +111,10 @@ impl Parser {
             _ => {
                 let mut fields = Vec::new();
                 for field in required(json, &owner, "fields", "an array", Json::as_array)? {
-                    let of_field = format!("a field of {owner}");
-                    let schema = required(field, &of_field, "type", "a schema", Some)?;
+                    let field_owner = format!("a field of {owner}");
+                    let schema = required(field, &field_owner, "type", "a schema", Some)?;
                     let id = self.schema(schema, split_name(full).0, depth + 1)?;
-                    fields.push(self.field(field, id, &of_field)?);
+                    fields.push(self.field(field, id, &field_owner)?);
                 }
                 let positions = positions(fields.iter().map(|field| &field.name), "field", &owner)?;
                 let is_error = keyword == "error";
@@ -117,9 +123,11 @@ impl Parser {
         }
     }
 
+    /// Parses the attributes of a field whose type is `id`. `owner` names the field in errors.
     fn field(&self, json: &Json, id: Id, owner: &str) -> Parsed<Field> {
         let name = required(json, owner, "name", "a string", Json::as_str)?;
         self.check_name(name)?;
+
         let order = json.get("order").map(|order| order.as_str().map(str::to_ascii_lowercase));
         let order = match order.as_ref().map(Option::as_deref) {
             None | Some(Some("ascending")) => None,
@@ -127,6 +135,7 @@ impl Parser {
             Some(Some("ignore")) => Some("ignore"),
             _ => return Err(needs(owner, "order", "ascending, descending or ignore")),
         };
+
         let mut default = json.get("default").cloned();
         // "NaN" and "Infinity" can only be written as strings.
         if let Some(Json::String(text)) = &default
@@ -135,6 +144,7 @@ impl Parser {
         {
             default = Some(Json::double(number));
         }
+
         let aliases = distinct(aliases(json)?.into_iter().map(str::to_owned));
         let properties = properties(json, |key| FIELD_KEYS.contains(&key));
         Ok(Field { name: name.to_owned(), id, doc: doc(json), default, order, aliases, properties })
@@ -142,7 +152,9 @@ impl Parser {
 
     fn symbols(&self, json: &Json, owner: &str) -> Parsed<Kind> {
         let symbols = required(json, owner, "symbols", "an array of strings", Json::as_strings)?;
-        symbols.iter().try_for_each(|symbol| self.check_name(symbol))?;
+        for symbol in &symbols {
+            self.check_name(symbol)?;
+        }
         let symbols: Vec<String> = symbols.into_iter().map(str::to_owned).collect();
         let positions = positions(symbols.iter(), "symbol", owner)?;
         let default = json.get("default").and_then(Json::as_str).map(str::to_owned);
@@ -152,14 +164,15 @@ impl Parser {
         Ok(Kind::Enum(Box::new(Enum { symbols, positions, default })))
     }
 
-    fn union(&mut self, branches: &[Json], space: &str, depth: usize) -> Parsed<Id> {
+    fn union(&mut self, branches: &[Json], namespace: &str, depth: usize) -> Parsed<Id> {
         let mut ids = Vec::new();
         for branch in branches {
             if branch.as_array().is_some() {
                 return Err(SchemaError::invalid("a union cannot contain a union: merge the two"));
             }
-            ids.push(self.schema(branch, space, depth)?);
+            ids.push(self.schema(branch, namespace, depth)?);
         }
+
         let mut labels = HashSet::new();
         if let Some(id) = ids.iter().find(|id| !labels.insert(self.types[**id].label())) {
             let label = short(self.types[*id].label());
@@ -168,30 +181,35 @@ impl Parser {
         Ok(self.add(Type::plain(Kind::Union(ids))))
     }
 
-    fn full_name(&mut self, name: &str, space: &str) -> Parsed<String> {
-        let (space, simple) = name.rsplit_once('.').unwrap_or((space, name));
-        self.name_bytes += space.len() + simple.len();
+    /// Qualifies `name` with `namespace`, unless it has a namespace already.
+    fn full_name(&mut self, name: &str, namespace: &str) -> Parsed<String> {
+        let (namespace, simple) = name.rsplit_once('.').unwrap_or((namespace, name));
+        self.name_bytes += namespace.len() + simple.len();
         if self.name_bytes > NAME_BYTES_MAX {
             return Err(SchemaError::too_large("the full names of the types are too long"));
         }
-        Ok(if space.is_empty() { simple.to_owned() } else { format!("{space}.{simple}") })
+        Ok(if namespace.is_empty() { simple.to_owned() } else { format!("{namespace}.{simple}") })
     }
 
-    fn name(&mut self, json: &Json, space: &str) -> Parsed<Box<Name>> {
+    /// Parses the full name, the documentation and the aliases of a named type.
+    fn name(&mut self, json: &Json, namespace: &str) -> Parsed<Box<Name>> {
         let name =
             required(json, "a record, an enum or a fixed", "name", "a string", Json::as_str)?;
-        let space = json.get("namespace").and_then(Json::as_str).unwrap_or(space);
-        let full = self.full_name(name, space)?;
-        full.split('.').try_for_each(|part| self.check_name(part))?;
+        let namespace = json.get("namespace").and_then(Json::as_str).unwrap_or(namespace);
+        let full = self.full_name(name, namespace)?;
+        for part in full.split('.') {
+            self.check_name(part)?;
+        }
         if Primitive::from_name(&full).is_some() {
             return Err(SchemaError::invalid(format!("a type cannot be named \"{full}\"")));
         }
-        let mut others = Vec::new();
+
+        let mut full_aliases = Vec::new();
         for alias in aliases(json)? {
             self.check_name(split_name(alias).1)?;
-            others.push(self.full_name(alias, split_name(&full).0)?);
+            full_aliases.push(self.full_name(alias, split_name(&full).0)?);
         }
-        Ok(Box::new(Name { full, doc: doc(json), aliases: distinct(others.into_iter()) }))
+        Ok(Box::new(Name { full, doc: doc(json), aliases: distinct(full_aliases.into_iter()) }))
     }
 
     fn check_name(&self, name: &str) -> Parsed<()> {
@@ -206,16 +224,18 @@ impl Parser {
         )))
     }
 
-    /// Resolves a type name: first in the enclosing namespace, then in the null namespace.
-    fn find(&mut self, name: &str, space: &str) -> Parsed<Id> {
+    /// Resolves a type name: first in the enclosing namespace, then in the null namespace. A name
+    /// that is not defined yet gets a placeholder, which its definition replaces.
+    fn find(&mut self, name: &str, namespace: &str) -> Parsed<Id> {
         if let Some(primitive) = Primitive::from_name(name) {
             return Ok(primitive as Id);
         }
-        let full = self.full_name(name, space)?;
+        let full = self.full_name(name, namespace)?;
         let defined = |name| self.ids.get(name).filter(|id| !self.undefined.contains(*id));
         if let Some(id) = defined(full.as_str()).or(defined(name)).or(self.ids.get(&full)) {
             return Ok(*id);
         }
+
         let record = Record { is_error: false, fields: Vec::new(), positions: HashMap::new() };
         let name = Some(Box::new(Name { full: full.clone(), doc: None, aliases: Vec::new() }));
         let id = self.add(Type { name, ..Type::plain(Kind::Record(Box::new(record))) });
@@ -224,12 +244,15 @@ impl Parser {
         Ok(id)
     }
 
+    /// Adds a type with the further attributes in `json`. A named type replaces its placeholder, or
+    /// is merged with an equal earlier definition.
     fn define(&mut self, json: &Json, kind: Kind, name: Option<Box<Name>>) -> Parsed<Id> {
         let is_enum = matches!(kind, Kind::Enum(_));
         let is_known = |key: &str| TYPE_KEYS.contains(&key) || (is_enum && key == "default");
-        let logical = Logical::of(json, &kind);
+        let logical = Logical::parse(json, &kind);
         let new = Type { kind, name, properties: properties(json, is_known), logical };
         let Some(name) = &new.name else { return Ok(self.add(new)) };
+
         match self.ids.get(&name.full).copied() {
             None => {
                 self.ids.insert(name.full.clone(), self.types.len());
@@ -259,6 +282,7 @@ impl Parser {
                 && same_properties(&a.properties, &b.properties)
                 && same_ids(&a.id, &b.id)
         };
+
         let same_kinds = match (&a.kind, &b.kind) {
             (Kind::Primitive(a), Kind::Primitive(b)) => a == b,
             (Kind::Array(a), Kind::Array(b)) | (Kind::Map(a), Kind::Map(b)) => same_ids(a, b),
@@ -287,6 +311,8 @@ fn needs(owner: &str, key: &str, expected: &str) -> SchemaError {
     SchemaError::invalid(format!("{owner} needs \"{key}\" to be {expected}"))
 }
 
+/// Reads the attribute `key` with `read`. If that fails, the error says that `owner` needs it to be
+/// `expected`.
 fn required<'a, T>(
     json: &'a Json,
     owner: &str,
@@ -316,6 +342,7 @@ fn properties(json: &Json, is_known: impl Fn(&str) -> bool) -> Properties {
     entries.filter(|(key, _)| !is_known(key)).cloned().collect()
 }
 
+/// Maps each name to its position, and refuses duplicates. `noun` and `owner` are for the error.
 fn positions<'a>(
     names: impl Iterator<Item = &'a String>,
     noun: &str,

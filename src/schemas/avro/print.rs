@@ -17,16 +17,16 @@ pub(super) enum Style {
 }
 
 pub(super) fn print(schema: &AvroSchema, style: Style) -> Result<String, SchemaError> {
-    let known = if style == Style::Resolved { HashSet::new() } else { schema.referenced.clone() };
+    let defined = if style == Style::Resolved { HashSet::new() } else { schema.referenced.clone() };
     let is_normalized = style == Style::Normalized;
-    let mut printer = Printer { types: &schema.types, known, is_normalized };
+    let mut printer = Printer { types: &schema.types, defined, is_normalized };
     Ok(printer.schema(schema.root, "", 0).ok_or_else(too_deep)?.print(Fractions::Double))
 }
 
 struct Printer<'a> {
     types: &'a [Type],
     /// The types that are already defined, and so are printed only by name.
-    known: HashSet<Id>,
+    defined: HashSet<Id>,
     is_normalized: bool,
 }
 
@@ -38,67 +38,78 @@ fn strings<'a>(texts: impl Iterator<Item = &'a str>) -> Json {
     Json::Array(texts.map(Json::text).collect())
 }
 
-/// The shortest way to name a type in a namespace.
-fn relative<'a>(full: &'a str, around: &str) -> &'a str {
+/// The shortest way to name the type `full` within `namespace`.
+fn relative<'a>(full: &'a str, namespace: &str) -> &'a str {
     let (space, simple) = split_name(full);
     let is_keyword = Primitive::from_name(simple).is_some()
         || ["record", "enum", "array", "map", "union", "fixed"].contains(&simple);
-    if space == around && !is_keyword { simple } else { full }
+    if space == namespace && !is_keyword { simple } else { full }
 }
 
 impl Printer<'_> {
-    /// Prints the type `id` within the namespace `around`; `None` if it is nested too deeply.
-    fn schema(&mut self, id: Id, around: &str, depth: usize) -> Option<Json> {
+    /// Prints the type `id` within the enclosing `namespace`; `None` if it is nested too deeply.
+    fn schema(&mut self, id: Id, namespace: &str, depth: usize) -> Option<Json> {
         let types = self.types;
-        let this = &types[id];
-        if this.name.is_some() && !self.known.insert(id) {
-            return Some(Json::text(relative(this.label(), around)));
+        let avro_type = &types[id];
+        if avro_type.name.is_some() && !self.defined.insert(id) {
+            return Some(Json::text(relative(avro_type.label(), namespace)));
         }
-        let mut object = self.head(this, around);
-        match &this.kind {
-            Kind::Primitive(_) if this.properties.is_empty() => {
-                return Some(Json::text(this.keyword()));
+
+        let mut object = self.head(avro_type, namespace);
+        match &avro_type.kind {
+            Kind::Primitive(_) if avro_type.properties.is_empty() => {
+                return Some(Json::text(avro_type.keyword()));
             }
             Kind::Primitive(_) => {}
             Kind::Union(ids) => {
                 let mut branches = Vec::new();
                 for id in ids {
-                    branches.push(self.schema(*id, around, depth)?);
+                    branches.push(self.schema(*id, namespace, depth)?);
                 }
                 return Some(Json::Array(branches));
             }
             Kind::Array(_) | Kind::Map(_) | Kind::Record(_) if depth == DEPTH_MAX => return None,
             Kind::Array(id) => {
-                put(&mut object, "items", Some(self.schema(*id, around, depth + 1)?))
+                put(&mut object, "items", Some(self.schema(*id, namespace, depth + 1)?))
             }
-            Kind::Map(id) => put(&mut object, "values", Some(self.schema(*id, around, depth + 1)?)),
+            Kind::Map(id) => {
+                put(&mut object, "values", Some(self.schema(*id, namespace, depth + 1)?))
+            }
             Kind::Record(record) => {
                 let mut fields = Vec::new();
                 for field in &record.fields {
-                    let schema = self.schema(field.id, split_name(this.label()).0, depth + 1)?;
+                    let schema =
+                        self.schema(field.id, split_name(avro_type.label()).0, depth + 1)?;
                     fields.push(self.field(field, schema));
                 }
                 put(&mut object, "fields", Some(Json::Array(fields)));
             }
-            Kind::Enum(this) => {
-                put(&mut object, "symbols", Some(strings(this.symbols.iter().map(String::as_str))));
-                put(&mut object, "default", this.default.as_deref().map(Json::text));
+            Kind::Enum(enumeration) => {
+                put(
+                    &mut object,
+                    "symbols",
+                    Some(strings(enumeration.symbols.iter().map(String::as_str))),
+                );
+                put(&mut object, "default", enumeration.default.as_deref().map(Json::text));
             }
             Kind::Fixed(size) => put(&mut object, "size", Some(Json::Number(size.to_string()))),
         }
-        object.extend(self.properties(&this.properties, this.logical));
-        put(&mut object, "aliases", this.name.as_ref().and_then(|name| self.aliases(name)));
+
+        object.extend(self.properties(&avro_type.properties, avro_type.logical));
+        put(&mut object, "aliases", avro_type.name.as_ref().and_then(|name| self.aliases(name)));
         Some(Json::Object(object))
     }
 
-    fn head(&self, this: &Type, around: &str) -> Properties {
-        let is_error = matches!(&this.kind, Kind::Record(record) if record.is_error);
-        let keyword = if is_error && !self.is_normalized { "error" } else { this.keyword() };
+    /// The attributes that come first in a type's definition: `type`, `name`, `namespace` and
+    /// `doc`.
+    fn head(&self, avro_type: &Type, namespace: &str) -> Properties {
+        let is_error = matches!(&avro_type.kind, Kind::Record(record) if record.is_error);
+        let keyword = if is_error && !self.is_normalized { "error" } else { avro_type.keyword() };
         let mut object = vec![("type".to_owned(), Json::text(keyword))];
-        if let Some(name) = &this.name {
+        if let Some(name) = &avro_type.name {
             let (space, simple) = split_name(&name.full);
             put(&mut object, "name", Some(Json::text(simple)));
-            put(&mut object, "namespace", (space != around).then(|| Json::text(space)));
+            put(&mut object, "namespace", (space != namespace).then(|| Json::text(space)));
             let doc = name.doc.as_deref().filter(|doc| !(self.is_normalized && doc.is_empty()));
             put(&mut object, "doc", doc.map(Json::text));
         }
@@ -106,9 +117,10 @@ impl Printer<'_> {
     }
 
     fn aliases(&self, name: &Name) -> Option<Json> {
-        let around = split_name(&name.full).0;
+        let namespace = split_name(&name.full).0;
         // Java drops the dot here, which moves the alias into the namespace when the text is read again.
-        let aliases = self.in_order(&name.aliases).into_iter().map(|alias| relative(alias, around));
+        let aliases =
+            self.in_order(&name.aliases).into_iter().map(|alias| relative(alias, namespace));
         (!name.aliases.is_empty()).then(|| strings(aliases))
     }
 
@@ -128,6 +140,7 @@ impl Printer<'_> {
             self.normalize_numbers(field.id, default);
             default.sort();
         }
+
         let mut object = Vec::new();
         put(&mut object, "name", Some(Json::text(&field.name)));
         put(&mut object, "type", Some(schema));
@@ -150,10 +163,14 @@ impl Printer<'_> {
             }
             (Kind::Union(ids), ..) if !ids.is_empty() => self.normalize_numbers(ids[0], value),
             (Kind::Array(id), _, Json::Array(items)) => {
-                items.iter_mut().for_each(|item| self.normalize_numbers(*id, item));
+                for item in items {
+                    self.normalize_numbers(*id, item);
+                }
             }
             (Kind::Map(id), _, Json::Object(entries)) => {
-                entries.iter_mut().for_each(|(_, value)| self.normalize_numbers(*id, value));
+                for (_, value) in entries {
+                    self.normalize_numbers(*id, value);
+                }
             }
             (Kind::Record(record), _, Json::Object(entries)) => {
                 for (key, value) in entries {
@@ -166,20 +183,25 @@ impl Printer<'_> {
         }
     }
 
+    /// Returns the custom attributes in the order in which they are printed. Normalization sorts
+    /// them, but puts those of a logical type first.
     fn properties(&self, properties: &Properties, logical: Option<Logical>) -> Properties {
         let mut sorted = Json::Object(properties.clone());
         if self.is_normalized {
             sorted.sort();
         }
         let Json::Object(mut properties) = sorted else { return Vec::new() };
-        let first: &[&str] = match logical.filter(|_| self.is_normalized) {
+
+        let first: &[&str] = match logical {
+            _ if !self.is_normalized => &[],
             None => &[],
             Some(Logical::Decimal { scale: 0, .. }) => &["logicalType", "precision"],
             Some(Logical::Decimal { .. }) => &["logicalType", "precision", "scale"],
             Some(_) => &["logicalType"],
         };
-        properties
-            .sort_by_key(|(key, _)| first.iter().position(|k| k == key).unwrap_or(first.len()));
+        properties.sort_by_key(|(key, _)| {
+            first.iter().position(|name| name == key).unwrap_or(first.len())
+        });
         properties
     }
 }

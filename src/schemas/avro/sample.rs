@@ -16,11 +16,14 @@ impl AvroSchema {
         self.decode_readable(&bytes).ok()
     }
 
-    /// Avro writes a small number as one byte with twice its value.
+    /// Appends a sample value of the type `id` in the binary encoding. Returns `None` if the type
+    /// has no sample within the limits.
+    ///
+    /// Avro writes a small number as one byte with twice its value, and most empty values as zeros.
     fn write_sample(&self, id: Id, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Option<()> {
-        let is_full = budget.spend(depth)?;
+        let has_optional_parts = budget.spend(depth)?;
         let inner = |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
-        let zeros = match (&self.types[id].kind, self.types[id].logical) {
+        let trailing_zeros = match (&self.types[id].kind, self.types[id].logical) {
             (Kind::Primitive(Primitive::String), Some(Logical::Uuid)) => {
                 out.push(2 * NIL_UUID.len() as u8);
                 out.extend(NIL_UUID.bytes());
@@ -33,27 +36,31 @@ impl AvroSchema {
             (Kind::Primitive(Primitive::Null), _) => 0,
             (Kind::Primitive(Primitive::Float), _) => 4,
             (Kind::Primitive(Primitive::Double), _) => 8,
-            (Kind::Fixed(size), _) => Some(*size).filter(|size| *size <= FIXED_BYTES_MAX)?,
+            (Kind::Fixed(size), _) if *size > FIXED_BYTES_MAX => return None,
+            (Kind::Fixed(size), _) => *size,
             (Kind::Record(record), _) => {
                 return record.fields.iter().try_for_each(|field| inner(&field.id, out));
             }
             (Kind::Union(branches), _) => {
-                let fits = |id: &Id| self.types[*id].is(Primitive::Null) != is_full;
-                let at = branches.iter().take(64).position(fits).unwrap_or(0);
-                out.push(2 * at as u8);
-                return inner(branches.get(at)?, out);
+                // Choose null once optional parts are left out, and otherwise another branch.
+                let fits = |id: &Id| self.types[*id].is(Primitive::Null) != has_optional_parts;
+                let index = branches.iter().take(64).position(fits).unwrap_or(0);
+                out.push(2 * index as u8);
+                return inner(branches.get(index)?, out);
             }
-            (Kind::Array(item), _) if is_full => {
+            (Kind::Array(item), _) if has_optional_parts => {
                 out.push(2);
-                inner(item, out).map(|()| 1)?
+                inner(item, out)?;
+                1
             }
-            (Kind::Map(value), _) if is_full => {
+            (Kind::Map(value), _) if has_optional_parts => {
                 out.extend(b"\x02\x06key");
-                inner(value, out).map(|()| 1)?
+                inner(value, out)?;
+                1
             }
             _ => 1,
         };
-        out.resize(out.len() + zeros, 0);
+        out.resize(out.len() + trailing_zeros, 0);
         Some(())
     }
 }

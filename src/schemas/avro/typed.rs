@@ -22,38 +22,42 @@ impl AvroSchema {
         }
     }
 
+    /// Returns the shape of the column for the type `id`.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
-        let this = &self.types[id];
-        if let Kind::Union(branches) = &this.kind
-            && let [only] = Vec::from_iter(filled(&self.types, branches))[..]
+        let avro_type = &self.types[id];
+        if let Kind::Union(branches) = &avro_type.kind
+            && let [only] = Vec::from_iter(non_null_branches(&self.types, branches))[..]
         {
             return self.shape_of(only, walk);
         }
-        let stored = walk.enter(id, |walk| match &this.kind {
+
+        let stored = walk.enter(id, |walk| match &avro_type.kind {
             Kind::Array(id) => Ok(Shape::List(self.shape_of(*id, walk)?.into())),
             Kind::Map(id) => Ok(Shape::Map(Scalar::String, self.shape_of(*id, walk)?.into())),
             Kind::Record(record) => {
                 let member = |field: &Field| {
                     let mut member = Member::named(&field.name, self.shape_of(field.id, walk)?);
-                    let aliases = field.aliases.iter().filter(|it| record.field(it).is_none());
+                    let aliases =
+                        field.aliases.iter().filter(|alias| record.field(alias).is_none());
                     member.keys.extend(aliases.cloned());
                     Ok(member)
                 };
                 record.fields.iter().map(member).collect::<Result<_, _>>().map(Shape::Struct)
             }
             Kind::Union(branches) => {
-                let members = filled(&self.types, branches).map(|id| {
+                let members = non_null_branches(&self.types, branches).map(|id| {
                     let label = self.types[id].label();
                     let member = Member::named(split_name(label).1, self.shape_of(id, walk)?);
                     Ok(Member { keys: vec![format!("branch {label}")], ..member })
                 });
                 members.collect::<Result<_, _>>().map(Shape::Struct)
             }
-            _ => Ok(Shape::Scalar(scalar(this))),
+            _ => Ok(Shape::Scalar(scalar(avro_type))),
         })?;
-        Ok(walk.meant(meaning(this), stored))
+        Ok(walk.meant(meaning(avro_type), stored))
     }
 
+    /// Decodes a whole payload to a cell of the given `shape`.
     pub(crate) fn cell<'a>(
         &'a self,
         shape: &Shape,
@@ -74,23 +78,28 @@ impl AvroSchema {
 }
 
 /// The branches of a union that are not null.
-fn filled(types: &[Type], branches: &[Id]) -> impl Iterator<Item = Id> {
+fn non_null_branches(types: &[Type], branches: &[Id]) -> impl Iterator<Item = Id> {
     branches.iter().copied().filter(|id| !types[*id].is(Primitive::Null))
 }
 
-/// Connect declares 64 digits for a decimal whose precision it does not know.
-fn meaning(this: &Type) -> Option<Meaning> {
-    if let Some(Logical::Decimal { scale: scale @ ..=38, .. }) = this.logical {
+/// Returns the meaning that a type has as a decimal, or by the name that Kafka Connect gave it.
+///
+/// The precision of a decimal is ignored: Connect declares 64 digits if it does not know them.
+fn meaning(avro_type: &Type) -> Option<Meaning> {
+    if let Some(Logical::Decimal { scale: scale @ ..=38, .. }) = avro_type.logical {
         return Some(Meaning::Decimal(Some(scale)));
     }
-    let property = |name| this.properties.iter().find(|it| it.0 == name).map(|it| &it.1);
-    let scale = property("connect.parameters").and_then(|it| it.get("scale")?.as_str());
+    let property =
+        |name| avro_type.properties.iter().find(|(key, _)| key == name).map(|(_, value)| value);
+    let scale =
+        property("connect.parameters").and_then(|parameters| parameters.get("scale")?.as_str());
     Meaning::named(property("connect.name")?.as_str()?, scale)
 }
 
-/// Times in nanoseconds and decimals of more than 38 digits are read as they are stored.
-fn scalar(this: &Type) -> Scalar {
-    match (this.logical, &this.kind) {
+/// Returns the column type for a primitive, an enum or a fixed type. Times in nanoseconds and
+/// decimals of more than 38 digits are read as they are stored.
+fn scalar(avro_type: &Type) -> Scalar {
+    match (avro_type.logical, &avro_type.kind) {
         (Some(Logical::Decimal { precision: digits @ ..=38, scale }), _) => {
             Scalar::Decimal(digits, scale)
         }
@@ -114,11 +123,12 @@ fn out_of_range() -> Mismatch {
 }
 
 impl<'a> Decoder<'a> {
+    /// Decodes the next value, of the type `id`, to a cell of the given `shape`.
     fn cell(&mut self, id: Id, shape: &Shape) -> Result<Cell<'a>, Mismatch> {
         self.budget.spend(64)?;
-        let this = &self.types[id];
+        let avro_type = &self.types[id];
         let mut left = 0;
-        match (&this.kind, shape) {
+        match (&avro_type.kind, shape) {
             (_, Shape::Json) => {
                 let value = self.value(id, 0)?;
                 Ok(if value.is_null() { Cell::Null } else { Cell::text(value) })
@@ -147,37 +157,40 @@ impl<'a> Decoder<'a> {
                 }
                 Ok(Cell::Items(items))
             }
-            _ => self.single(this),
+            _ => self.scalar_cell(avro_type),
         }
     }
 
+    /// Decodes a union. With several branches besides null, the cell is a struct in which only the
+    /// chosen branch has a value.
     fn branch(&mut self, branches: &[Id], shape: &Shape) -> Result<Cell<'a>, Mismatch> {
         let types = self.types;
         let chosen = *self.choose(branches, "branch of the union")?;
-        let Some(at) = filled(types, branches).position(|id| id == chosen) else {
+        let Some(index) = non_null_branches(types, branches).position(|id| id == chosen) else {
             return Ok(Cell::Null);
         };
         match shape {
-            Shape::Struct(members) if filled(types, branches).count() > 1 => {
+            Shape::Struct(members) if non_null_branches(types, branches).count() > 1 => {
                 self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
                 let mut items = vec![Cell::Null; members.len()];
-                items[at] = self.cell(chosen, &members[at].shape)?;
+                items[index] = self.cell(chosen, &members[index].shape)?;
                 Ok(Cell::Items(items))
             }
             _ => self.cell(chosen, shape),
         }
     }
 
-    fn single(&mut self, this: &'a Type) -> Result<Cell<'a>, Mismatch> {
-        Ok(match (&this.kind, scalar(this)) {
+    /// Decodes the next value of a primitive, an enum or a fixed type.
+    fn scalar_cell(&mut self, avro_type: &'a Type) -> Result<Cell<'a>, Mismatch> {
+        Ok(match (&avro_type.kind, scalar(avro_type)) {
             (Kind::Primitive(Primitive::Null), _) => Cell::Null,
             (Kind::Primitive(Primitive::String), _) => self.checked_text()?,
             (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
-                Cell::Long(number(this, self.long()?).ok_or_else(out_of_range)?)
+                Cell::Long(number(avro_type, self.long()?).ok_or_else(out_of_range)?)
             }
-            (Kind::Enum(this), _) => {
-                Cell::Bytes(self.choose(&this.symbols, "symbol of the enum")?.as_bytes().into())
-            }
+            (Kind::Enum(enumeration), _) => Cell::Bytes(
+                self.choose(&enumeration.symbols, "symbol of the enum")?.as_bytes().into(),
+            ),
             (Kind::Fixed(_), Scalar::String) => Cell::text(show_guid(&self.chunk()?)),
             (_, Scalar::Boolean) => {
                 Cell::Long((self.primitive(Primitive::Boolean, None)? == true).into())
@@ -204,10 +217,10 @@ impl<'a> Decoder<'a> {
 }
 
 /// A stored number in the unit of its column; none if it is out of range.
-fn number(this: &Type, stored: i64) -> Option<i64> {
+fn number(avro_type: &Type, stored: i64) -> Option<i64> {
     let microseconds = |digits: u32| stored.checked_mul(10_i64.pow(6 - digits));
-    match this.logical {
-        _ if this.is(Primitive::Int) && i32::try_from(stored).is_err() => None,
+    match avro_type.logical {
+        _ if avro_type.is(Primitive::Int) && i32::try_from(stored).is_err() => None,
         Some(Logical::Time { digits }) => {
             microseconds(digits).filter(|time| (0..DAY_MICROSECONDS).contains(time))
         }

@@ -45,10 +45,13 @@ pub fn between(old: &Value, new: &Value) -> Vec<(Change, String)> {
     let new = with_extras(new);
     let old: Vec<_> = old.lines().collect();
     let new: Vec<_> = new.lines().collect();
+
     // A property gains a comma when another is added after it, which does not count as a change.
-    let is_same = |(one, other): &(&&str, &&str)| bare(one) == bare(other);
+    let is_same =
+        |(old_line, new_line): &(&&str, &&str)| without_comma(old_line) == without_comma(new_line);
     let head = old.iter().zip(&new).take_while(is_same).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(is_same).count();
+
     let kept = |line: &&str| (Change::Kept, (*line).to_owned());
     let mut lines: Vec<_> = new[..head].iter().map(kept).collect();
     lines.extend(compare(&old[head..old.len() - tail], &new[head..new.len() - tail]));
@@ -59,36 +62,42 @@ pub fn between(old: &Value, new: &Value) -> Vec<(Change, String)> {
 /// The messages in the answer to a check of compatibility, as sentences. The old schema is left out.
 pub fn reasons(answer: &Value) -> Vec<String> {
     let messages = answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let plain = |message: &str| {
-        let inner = message.strip_prefix('{').and_then(|inner| inner.strip_suffix('}'));
-        let Some((name, rest)) = inner.and_then(|inner| inner.split_once(':')) else {
-            return Some(message.to_owned());
-        };
-        let unquoted = |text: &str| {
-            let text = text.trim();
-            let text = text.strip_prefix(['\'', '"']).unwrap_or(text);
-            text.strip_suffix(['\'', '"']).unwrap_or(text).to_owned()
-        };
-        match (name, rest.split_once("description:")) {
-            ("oldSchema" | "validateFields", _) => None,
-            ("oldSchemaVersion", _) => Some(format!("(compared with version {})", rest.trim())),
-            ("errorType", Some((_, text))) => Some(match text.split_once(", additionalInfo:") {
-                Some((text, more)) if unquoted(more).contains(' ') => {
-                    format!("{}: {}", unquoted(text), unquoted(more))
-                }
-                Some((text, _)) => unquoted(text),
-                None => unquoted(text),
-            }),
-            _ => Some(message.to_owned()),
-        }
-    };
-    messages.filter_map(plain).collect()
+    messages.filter_map(plain_reason).collect()
 }
 
-fn bare(line: &str) -> &str {
+/// Turns a message such as `{errorType:'…', description:'…', additionalInfo:'…'}` into a sentence.
+/// Returns `None` for the messages that only quote the old schema or the settings.
+fn plain_reason(message: &str) -> Option<String> {
+    let inner = message.strip_prefix('{').and_then(|inner| inner.strip_suffix('}'));
+    let Some((name, rest)) = inner.and_then(|inner| inner.split_once(':')) else {
+        return Some(message.to_owned());
+    };
+
+    match (name, rest.split_once("description:")) {
+        ("oldSchema" | "validateFields", _) => None,
+        ("oldSchemaVersion", _) => Some(format!("(compared with version {})", rest.trim())),
+        ("errorType", Some((_, text))) => Some(match text.split_once(", additionalInfo:") {
+            Some((text, more)) if unquoted(more).contains(' ') => {
+                format!("{}: {}", unquoted(text), unquoted(more))
+            }
+            Some((text, _)) => unquoted(text),
+            None => unquoted(text),
+        }),
+        _ => Some(message.to_owned()),
+    }
+}
+
+fn unquoted(text: &str) -> String {
+    let text = text.trim();
+    let text = text.strip_prefix(['\'', '"']).unwrap_or(text);
+    text.strip_suffix(['\'', '"']).unwrap_or(text).to_owned()
+}
+
+fn without_comma(line: &str) -> &str {
     line.trim_end_matches(',')
 }
 
+/// The readable text of a schema, followed by its references, metadata and rules.
 fn with_extras(described: &Value) -> String {
     let mut text = readable(described);
     for reference in described["references"].as_array().into_iter().flatten() {
@@ -106,32 +115,39 @@ fn with_extras(described: &Value) -> String {
 fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
     let width = new.len() + 1;
     let cells = (old.len() + 1).saturating_mul(width);
-    // The number of common lines from each pair of positions on.
+    // The number of common lines from each pair of positions on. The table stays empty if it would
+    // be too large.
     let mut common = vec![0_u32; if cells <= CELLS_MAX { cells } else { 0 }];
     let rows = if common.is_empty() { 0 } else { old.len() };
     for row in (0..rows).rev() {
         for column in (0..new.len()).rev() {
-            let at = row * width + column;
-            common[at] = if bare(old[row]) == bare(new[column]) {
-                common[at + width + 1] + 1
+            let cell = row * width + column;
+            common[cell] = if without_comma(old[row]) == without_comma(new[column]) {
+                common[cell + width + 1] + 1
             } else {
-                common[at + width].max(common[at + 1])
+                common[cell + width].max(common[cell + 1])
             };
         }
     }
+
+    // Walk through both lists, along the path with the most common lines.
     let mut row = 0;
     let mut column = 0;
     let mut lines = Vec::new();
     loop {
-        let at = row * width + column;
+        let cell = row * width + column;
         let (change, line) = match (old.get(row), new.get(column)) {
             (None, None) => return lines,
-            (Some(one), Some(other)) if bare(one) == bare(other) => (Change::Kept, other),
-            (Some(_), Some(other)) if rows > 0 && common[at + 1] > common[at + width] => {
-                (Change::Added, other)
+            (Some(old_line), Some(new_line))
+                if without_comma(old_line) == without_comma(new_line) =>
+            {
+                (Change::Kept, new_line)
             }
-            (Some(one), _) => (Change::Removed, one),
-            (None, Some(other)) => (Change::Added, other),
+            (Some(_), Some(new_line)) if rows > 0 && common[cell + 1] > common[cell + width] => {
+                (Change::Added, new_line)
+            }
+            (Some(old_line), _) => (Change::Removed, old_line),
+            (None, Some(new_line)) => (Change::Added, new_line),
         };
         row += usize::from(change != Change::Added);
         column += usize::from(change != Change::Removed);

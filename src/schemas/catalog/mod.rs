@@ -186,21 +186,22 @@ type Weighed = (Arc<Schema>, usize);
 
 impl Cache {
     fn get(&self, texts: &Texts) -> Option<Arc<Schema>> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.values().map(|(schema, _)| schema.grown_bytes()).sum::<usize>() > GROWN_BYTES_MAX {
-            known.clear();
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.values().map(|(schema, _)| schema.grown_bytes()).sum::<usize>() > GROWN_BYTES_MAX
+        {
+            entries.clear();
         }
-        known.get(texts).map(|(schema, _)| schema.clone())
+        entries.get(texts).map(|(schema, _)| schema.clone())
     }
 
     fn insert(&self, texts: Texts, schema: Arc<Schema>) {
         let weight = texts.weight();
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let bytes: usize = known.values().map(|(_, weight)| weight).sum();
-        if known.len() >= CACHED_MAX || bytes + weight > CACHED_BYTES_MAX {
-            known.clear();
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes: usize = entries.values().map(|(_, weight)| weight).sum();
+        if entries.len() >= CACHED_MAX || bytes + weight > CACHED_BYTES_MAX {
+            entries.clear();
         }
-        known.insert(texts, (schema, weight));
+        entries.insert(texts, (schema, weight));
     }
 }
 
@@ -213,7 +214,9 @@ pub struct Catalog<S> {
 
 /// A step of the walk through references, which orders each schema after its own references.
 enum Step {
+    /// Fetch a reference, and push the steps for it and for its own references.
     Fetch { name: String, subject: String, version: i64 },
+    /// Add a fetched reference to the result. Its own references are there already.
     Keep { name: String, text: String },
 }
 
@@ -235,7 +238,7 @@ impl<S: Source> Catalog<S> {
     /// The schema of an id as the registry describes it. `subject` chooses the context.
     pub async fn described(&self, id: SchemaId, subject: &str) -> Result<Value, Refusal> {
         // The answer for a guid names no subject, so its references must name their context.
-        let (path, joint) = match id {
+        let (path, separator) = match id {
             SchemaId::Guid(_) => {
                 (format!("/schemas/guids/{}?referenceFormat=qualified", id_text(id)), '&')
             }
@@ -244,18 +247,20 @@ impl<S: Source> Catalog<S> {
         if !subject.is_empty() {
             match self
                 .source
-                .call("GET", &format!("{path}{joint}subject={}", escaped(subject)), None)
+                .call("GET", &format!("{path}{separator}subject={}", escaped(subject)), None)
                 .await
             {
                 // Below `/contexts/NAME` only the given subject is searched, but the producer may have used another.
                 Err(refusal) if refusal.is_missing() && !subject.starts_with(":.") => {}
-                found => return found,
+                outcome => return outcome,
             }
         }
         self.source.call("GET", &path, None).await
     }
 
-    /// Parses a schema that is described as in the registry's interface. It belongs to `subject`, or names its own.
+    /// Parses a schema that is described as in the registry's interface, and fetches its
+    /// references. These are resolved in the context of the subject that `described` names, or else
+    /// of `subject`.
     async fn parse(&self, described: &Value, subject: &str) -> Result<Arc<Schema>, Refusal> {
         let name = described["schemaType"].as_str().unwrap_or(Format::Avro.name());
         let unknown = || Refusal::invalid(format!("{name} is not a type of schema"));
@@ -267,6 +272,7 @@ impl<S: Source> Catalog<S> {
         if let Some(schema) = self.cache.get(&texts) {
             return Ok(schema);
         }
+
         if texts.weight() > self.source.weight_max() {
             return Err(Refusal::invalid(
                 "the schema with its references would take too much memory",
@@ -278,19 +284,19 @@ impl<S: Source> Catalog<S> {
         Ok(schema)
     }
 
-    /// The names and texts of all references, each after those that it uses.
+    /// Fetches the names and texts of all references, direct or not, each after those that it uses.
     async fn references(
         &self,
         described: &Value,
         subject: &str,
     ) -> Result<Vec<(String, String)>, Refusal> {
-        let mut found = Vec::new();
+        let mut references = Vec::new();
         let mut seen = HashSet::new();
         let mut bytes = 0;
-        let mut steps = fetches(described, described["subject"].as_str().unwrap_or(subject));
+        let mut steps = fetch_steps(described, described["subject"].as_str().unwrap_or(subject));
         while let Some(step) = steps.pop() {
             match step {
-                Step::Keep { name, text } => found.push((name, text)),
+                Step::Keep { name, text } => references.push((name, text)),
                 Step::Fetch { name, subject, version } if seen.insert(name.clone()) => {
                     let referred = self.version(&subject, version).await.map_err(|refusal| {
                         let message = format!("the reference {name}: {refusal}");
@@ -301,8 +307,9 @@ impl<S: Source> Catalog<S> {
                     if seen.len() > REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
                         return Err(Refusal::invalid("the schema has too many references"));
                     }
+
                     steps.push(Step::Keep { name, text });
-                    steps.extend(fetches(
+                    steps.extend(fetch_steps(
                         &referred,
                         referred["subject"].as_str().unwrap_or(&subject),
                     ));
@@ -310,7 +317,7 @@ impl<S: Source> Catalog<S> {
                 Step::Fetch { .. } => {}
             }
         }
-        Ok(found)
+        Ok(references)
     }
 }
 
@@ -320,7 +327,7 @@ fn text_of(described: &Value) -> Result<String, Refusal> {
 }
 
 /// The walk steps that fetch a schema's references, in reverse order.
-fn fetches(described: &Value, referrer: &str) -> Vec<Step> {
+fn fetch_steps(described: &Value, referrer: &str) -> Vec<Step> {
     let references = described["references"].as_array().map(Vec::as_slice).unwrap_or_default();
     let step = |reference: &Value| Step::Fetch {
         name: reference["name"].as_str().unwrap_or_default().to_owned(),

@@ -38,11 +38,11 @@ struct Reader {
     qualified_subject: Option<Arc<str>>,
 }
 
-type OfTopic = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
+type TopicReaders = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
 
 /// The fetched schemas for decoding, by topic and id, or the reasons why they are missing.
 #[derive(Clone, Default)]
-pub struct Readers(HashMap<String, OfTopic>);
+pub struct Readers(HashMap<String, TopicReaders>);
 
 impl Readers {
     /// Fetches the schema that `id` means in the keys or values of a topic, unless that was tried before.
@@ -52,10 +52,12 @@ impl Readers {
         (topic, part): (&str, Part),
         id: SchemaId,
     ) -> Result<(), Refusal> {
-        let outcome = |known: &Result<_, Refusal>| known.as_ref().map(drop).map_err(Refusal::clone);
-        if let Some(known) = self.get((topic, part), id) {
-            return outcome(known);
+        let outcome =
+            |reader: &Result<_, Refusal>| reader.as_ref().map(drop).map_err(Refusal::clone);
+        if let Some(reader) = self.get((topic, part), id) {
+            return outcome(reader);
         }
+
         let fetching = async {
             let described = catalog.described(id, &part.subject(topic)).await?;
             let subject = described["subject"].as_str().filter(|subject| subject.starts_with(":."));
@@ -75,25 +77,27 @@ impl Readers {
 
     /// Whether the fetched schemas take too much memory to fetch more. One record's key and value schemas always fit.
     pub fn is_full(&self) -> bool {
-        let all = || self.0.values().flat_map(HashMap::values);
+        let readers = || self.0.values().flat_map(HashMap::values);
         let mut seen = HashSet::new();
-        let schemas = all()
+        let schemas = readers()
             .flatten()
             .map(|reader| &reader.schema)
             .filter(|schema| seen.insert(Arc::as_ptr(schema)));
         let bytes: usize = schemas.map(|schema| schema.parsed_bytes() + schema.grown_bytes()).sum();
-        all().count() >= 2 && bytes >= HELD_BYTES_MAX
+        readers().count() >= 2 && bytes >= HELD_BYTES_MAX
     }
 
     /// Forgets the ids without a schema, so that they are asked for again.
     pub fn forget_failures(&mut self) {
-        self.0.values_mut().for_each(|known| known.retain(|_, reader| reader.is_ok()));
+        for readers in self.0.values_mut() {
+            readers.retain(|_, reader| reader.is_ok());
+        }
     }
 
     /// Decodes a key or a value. `header` is the value of the record's last header with the id of its schema.
     pub fn decode(
         &self,
-        of: (&str, Part),
+        (topic, part): (&str, Part),
         header: Option<&[u8]>,
         data: &[u8],
         style: Style,
@@ -101,8 +105,9 @@ impl Readers {
         let frame = Frame::read(header, data)?;
         let unknown =
             || Refusal::invalid(format!("the schema {} was not fetched", id_text(frame.id)));
-        let reader = self.get(of, frame.id).ok_or_else(unknown)?;
+        let reader = self.get((topic, part), frame.id).ok_or_else(unknown)?;
         let Reader { schema, qualified_subject } = reader.as_ref().map_err(Refusal::clone)?;
+
         let (indexes, payload) = frame.payload(schema.format())?;
         let value = schema.decode_text(&indexes, payload, style == Style::Readable)?;
         let qualified_subject = qualified_subject.clone();

@@ -96,8 +96,9 @@ impl Naming {
 }
 
 impl<S: Source> Catalog<S> {
-    /// The writer of a topic's keys or values. `message` is the full name of a Protobuf message; without it the first
-    /// one of the file is written.
+    /// Finds or registers the schema that `choice` names, and returns the writer for a topic's keys
+    /// or values. `message` is the full name of a Protobuf message; without it the first message of
+    /// the file is written.
     pub async fn writer(
         &self,
         (topic, part): (&str, Part),
@@ -105,13 +106,15 @@ impl<S: Source> Catalog<S> {
         choice: &Choice,
         message: Option<&str>,
     ) -> Result<Writer, Refusal> {
-        let named = naming.subject(topic, part, None);
-        let context = named.as_deref().unwrap_or_default();
+        // A subject that is named after the record is known only once the schema is parsed.
+        let early_subject = naming.subject(topic, part, None);
+        let context = early_subject.as_deref().unwrap_or_default();
         let described = match choice {
             Choice::Id(id) => self.described(SchemaId::Id(*id), context).await?,
             Choice::Version(version) => {
                 let number = if *version == -1 { "latest".to_owned() } else { version.to_string() };
-                let target = format!("/subjects/{}/versions/{number}", escaped(&named.clone()?));
+                let target =
+                    format!("/subjects/{}/versions/{number}", escaped(&early_subject.clone()?));
                 self.source.call("GET", &target, None).await?
             }
             Choice::Given { described, .. } => {
@@ -124,9 +127,11 @@ impl<S: Source> Catalog<S> {
                 described.clone()
             }
         };
+
         let mut schema = self.parse(&described, context).await?;
         let mut indexes = indexes_in(&schema, message)?;
         let subject = naming.subject(topic, part, schema.record_name(&indexes))?;
+
         let stored = match choice {
             Choice::Id(id) => self.under_subject(described, *id, &subject).await?,
             Choice::Version(_) => described,
@@ -142,6 +147,7 @@ impl<S: Source> Catalog<S> {
                 stored
             }
         };
+
         refuse_rules(&stored)?;
         let id = stored["id"].as_i64().and_then(|id| i32::try_from(id).ok());
         let id = id.ok_or_else(|| Refusal::invalid("the registry's answer has no id"))?;
@@ -160,9 +166,9 @@ impl<S: Source> Catalog<S> {
         // The registry may have found the subject in another context.
         let is_same = |holder: &&str| referred_subject(holder, subject) == *holder;
         let holder = described["subject"].as_str().filter(is_same).unwrap_or(subject);
-        let found = users.as_array().into_iter().flatten().find(|user| user["subject"] == holder);
+        let version = users.as_array().into_iter().flatten().find(|user| user["subject"] == holder);
         let foreign = || Refusal::invalid(format!("the schema {id} is not a version of {subject}"));
-        described["version"] = found.ok_or_else(foreign)?["version"].clone();
+        described["version"] = version.ok_or_else(foreign)?["version"].clone();
         described["id"] = id.into();
         Ok(described)
     }
@@ -180,8 +186,9 @@ impl<S: Source> Catalog<S> {
         let look_up = format!("{path}{query}");
         match self.source.call("POST", &look_up, Some(described)).await {
             Err(refusal) if refusal.is_missing() && registers => {}
-            found => return found,
+            outcome => return outcome,
         }
+
         let register = format!("{path}/versions{query}");
         let registered = self.source.call("POST", &register, Some(described)).await?;
         // Looks the schema up: registering may return only the id, and may have added the subject's rules.
@@ -196,6 +203,7 @@ fn indexes_in(schema: &Schema, message: Option<&str>) -> Result<Vec<i32>, Refusa
     schema.message_indexes(name).ok_or_else(missing)
 }
 
+/// Fails if the schema has an enabled rule that a writer would have to run.
 fn refuse_rules(stored: &Value) -> Result<(), Refusal> {
     let lists = ["domainRules", "encodingRules"].map(|kind| stored["ruleSet"][kind].as_array());
     let runs = |rule: &&Value| rule["mode"] != "READ" && rule["disabled"] != true;

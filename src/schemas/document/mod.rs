@@ -123,7 +123,9 @@ impl Json {
             Self::Array(items) => items.iter_mut().for_each(Self::sort),
             Self::Object(entries) => {
                 entries.sort_by(|(a, _), (b, _)| a.encode_utf16().cmp(b.encode_utf16()));
-                entries.iter_mut().for_each(|(_, value)| value.sort());
+                for (_, value) in entries {
+                    value.sort();
+                }
             }
             _ => {}
         }
@@ -136,6 +138,7 @@ impl Json {
         out
     }
 
+    /// Appends the compact text to `out`.
     fn write(&self, fractions: Fractions, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
@@ -165,6 +168,7 @@ impl Json {
     }
 }
 
+/// Appends the number `text` as Jackson prints it. One that overflows a double becomes a string.
 fn write_number(text: &str, fractions: Fractions, out: &mut String) {
     match (fractions, text.parse::<f64>(), Decimal::parse(text)) {
         (Fractions::Double, Ok(number), _) if text.contains(['.', 'e', 'E']) => {

@@ -63,10 +63,14 @@ impl Reader<'_> {
         ))
     }
 
+    /// Consumes `word` if the rest of the text begins with it, and returns whether it did.
     fn take(&mut self, word: &str) -> bool {
-        self.rest.strip_prefix(word).map(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(word) else { return false };
+        self.rest = rest;
+        true
     }
 
+    /// Skips white space, and comments if they are allowed.
     fn skip_space(&mut self) -> Result<(), SchemaError> {
         loop {
             self.rest = self.rest.trim_ascii_start();
@@ -148,6 +152,7 @@ impl Reader<'_> {
         if self.take_after_space(":")? { Ok(key) } else { Err(self.expected("':'")) }
     }
 
+    /// Reads a string in double quotes, and resolves its escapes.
     fn string(&mut self) -> Result<String, SchemaError> {
         if !self.take("\"") {
             return Err(self.expected("a name in double quotes"));
@@ -158,17 +163,18 @@ impl Reader<'_> {
             let (plain, rest) = self.rest.split_at(plain.unwrap_or(self.rest.len()));
             text.push_str(plain);
             self.rest = rest;
+
             if self.take("\"") {
                 return Ok(text);
             } else if self.rest.starts_with("\\u") {
                 self.unicode_escapes(&mut text)?;
             } else if self.take("\\") {
                 let letters = ["\"", "\\", "/", "b", "f", "n", "r", "t"];
-                let found = letters
+                let index = letters
                     .iter()
                     .position(|letter| self.take(letter))
                     .ok_or_else(|| self.expected("an escape such as \\n or \\\\"))?;
-                text.push(['"', '\\', '/', '\u{8}', '\u{c}', '\n', '\r', '\t'][found]);
+                text.push(['"', '\\', '/', '\u{8}', '\u{c}', '\n', '\r', '\t'][index]);
             } else {
                 return Err(self.expected("the closing quote"));
             }
@@ -208,11 +214,12 @@ impl Reader<'_> {
 /// Removes duplicate keys: a repeated key keeps its first position and gets its last value.
 fn keep_last(entries: Vec<(String, Json)>) -> Vec<(String, Json)> {
     let mut first = HashMap::with_capacity(entries.len());
-    let mut place_of = |key| {
+    let mut places = Vec::with_capacity(entries.len());
+    for (key, _) in &entries {
         let next = first.len();
-        *first.entry(key).or_insert(next)
-    };
-    let places: Vec<usize> = entries.iter().map(|(key, _)| place_of(key)).collect();
+        places.push(*first.entry(key).or_insert(next));
+    }
+
     let mut kept = Vec::with_capacity(entries.len());
     for (entry, place) in entries.into_iter().zip(places) {
         match kept.get_mut(place) {

@@ -24,7 +24,7 @@ pub(super) fn compare(
         Judge { reader, writer, is_swapped: pair.is_swapped, policy, run }
             .nodes(pair.reader, pair.writer);
     };
-    Comparison::run((reader.follow(reader.root), writer.follow(writer.root)), judge, explain)
+    Comparison::run(reader.follow(reader.root), writer.follow(writer.root), judge, explain)
 }
 
 /// The compatibility check of one reader node against one writer node.
@@ -62,15 +62,18 @@ impl Judge<'_> {
         self.run.first_fit(pairs.into_iter())
     }
 
+    /// Compares two nodes by the rule for their kinds. Nodes of different kinds are a
+    /// `TYPE_CHANGED`.
     fn nodes(&mut self, reader_id: Id, writer_id: Id) {
         let reader = &self.reader.nodes[reader_id];
         let writer = &self.writer.nodes[writer_id];
         let is_same_type = match (&reader.kind, &writer.kind) {
             (Kind::Any, _) | (_, Kind::Never) => true,
             (Kind::Combined(reader, readers), Kind::Combined(writer, writers)) => {
-                self.combined((*reader, readers), (*writer, writers));
+                self.combined(*reader, readers, *writer, writers);
                 true
             }
+            // If only one side has branches, one of them must fit the other side.
             (Kind::Combined(criterion, branches), _) => {
                 (branches.len() == 1 || *criterion != Criterion::All)
                     && self
@@ -96,6 +99,8 @@ impl Judge<'_> {
                 true
             }
             (Kind::Not(reader), Kind::Not(writer)) => {
+                // Under `not` the roles swap: the reader accepts all that the writer does if it
+                // excludes less.
                 let Pair { reader, writer, is_swapped } = self.pair(*reader, *writer);
                 if !self.run.fits(Pair { reader: writer, writer: reader, is_swapped: !is_swapped })
                 {
@@ -110,13 +115,17 @@ impl Judge<'_> {
             }
             _ => false,
         };
+
         if !(is_same_type || (reader.is_connect_bytes && writer.is_connect_bytes)) {
             self.refuse("TYPE_CHANGED", "");
         }
     }
 
+    /// Checks that the reader's `enum` has all of the writer's values.
     fn values(&mut self, reader: &HashSet<String>, writer: &HashSet<String>) {
-        writer.iter().chain(reader).for_each(|value| self.run.spend_on(value));
+        for value in writer.iter().chain(reader) {
+            self.run.spend_on(value);
+        }
         if let Some(lost) = writer.difference(reader).min() {
             let kind =
                 if reader.is_subset(writer) { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
@@ -143,8 +152,9 @@ impl Judge<'_> {
                 Rules::Number { is_integer, multiple_of },
                 Rules::Number { is_integer: writes_integers, multiple_of: written },
             ) => {
-                if let Some(kind) =
-                    multiple_of.as_ref().and_then(|own| multiples(own, written.as_ref()))
+                if let Some(kind) = multiple_of
+                    .as_ref()
+                    .and_then(|divisor| multiple_of_change(divisor, written.as_ref()))
                 {
                     self.refuse(kind, "/multipleOf");
                 }
@@ -156,6 +166,8 @@ impl Judge<'_> {
             (Rules::Object(reader), Rules::Object(writer)) => self.objects(reader, writer),
             _ => return false,
         }
+
+        // The writer must have each of the reader's limits, and none of them may be wider.
         for limit in &reader.limits {
             let bound = limit.bound;
             let kind =
@@ -173,10 +185,14 @@ impl Judge<'_> {
         true
     }
 
+    /// Compares two nodes with `allOf`, `anyOf` or `oneOf`: their criteria, their numbers of
+    /// distinct branches, and whether these can be matched one to one.
     fn combined(
         &mut self,
-        (reader, readers): (Criterion, &[Branch]),
-        (writer, writers): (Criterion, &[Branch]),
+        reader: Criterion,
+        readers: &[Branch],
+        writer: Criterion,
+        writers: &[Branch],
     ) {
         let is_comparable = reader == writer
             || reader == Criterion::Any
@@ -185,6 +201,7 @@ impl Judge<'_> {
         if !is_comparable {
             return self.refuse("COMBINED_TYPE_CHANGED", "");
         }
+
         self.run.spend(readers.len() + writers.len());
         let readers = distinct(readers);
         let writers = distinct(writers);
@@ -201,24 +218,29 @@ impl Judge<'_> {
     /// The size of a maximum matching of the writer's branches to distinct compatible branches of the reader.
     fn pair_off(&mut self, readers: &[Branch], writers: &[Branch]) -> usize {
         let by_digest: HashMap<_, _> =
-            readers.iter().zip(0..).map(|(r, at)| (r.digest, at)).collect();
+            readers.iter().zip(0..).map(|(reader, position)| (reader.digest, position)).collect();
+
+        // First pair the branches with the same content, which is the usual case and cheap.
         // For each branch of the reader, the position of the writer's branch that it reads.
         let mut partners: Vec<Option<usize>> = vec![None; readers.len()];
-        let mut single = Vec::new();
-        for (at, writer) in writers.iter().enumerate() {
+        let mut unmatched = Vec::new();
+        for (position, writer) in writers.iter().enumerate() {
             let twin: Option<&usize> = by_digest.get(&writer.digest);
             match twin.filter(|twin| self.run.fits(self.pair(readers[**twin].id, writer.id))) {
-                Some(twin) => partners[*twin] = Some(at),
-                None => single.push(at),
+                Some(twin) => partners[*twin] = Some(position),
+                None => unmatched.push(position),
             }
         }
-        for at in single {
-            self.find_partner(at, readers, writers, &mut partners);
+
+        for position in unmatched {
+            self.find_partner(position, readers, writers, &mut partners);
         }
         partners.iter().flatten().count()
     }
 
-    /// Finds a branch of the reader for the writer's branch `start`, if need be by moving others to new partners.
+    /// Finds a branch of the reader for the writer's branch `start`, if need be by moving other
+    /// branches to new partners. This is a breadth-first search for an augmenting path. `partners`
+    /// has, for each branch of the reader, the position of the writer's branch that it reads.
     fn find_partner(
         &mut self,
         start: usize,
@@ -230,32 +252,35 @@ impl Judge<'_> {
             return;
         }
         let (free, mut taken): (Vec<usize>, Vec<usize>) =
-            (0..readers.len()).partition(|at| partners[*at].is_none());
+            (0..readers.len()).partition(|position| partners[*position].is_none());
         // The queue holds a writer's branch with the reader's branch that it would give up. `wanted` says which
         // writer's branch would then take that one.
         let mut waiting = VecDeque::from([(start, None)]);
         let mut wanted: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
-        while let Some((at, left)) = waiting.pop_front()
+        while let Some((position, given_up)) = waiting.pop_front()
             && !free.is_empty()
             && self.run.spend(1)
         {
-            let writer = writers[at].id;
-            if let Some(found) = self.first_fit(free.iter().map(|free| (readers[*free].id, writer)))
-            {
-                partners[free[found]] = Some(at);
-                let mut left = left;
-                while let Some(place) = left {
+            let writer = writers[position].id;
+            if let Some(fit) = self.first_fit(free.iter().map(|free| (readers[*free].id, writer))) {
+                // Take the free branch, and pass each branch that is given up along the path.
+                partners[free[fit]] = Some(position);
+                let mut given_up = given_up;
+                while let Some(place) = given_up {
                     let (next, further) = wanted[&place];
-                    (partners[place], left) = (Some(next), further);
+                    partners[place] = Some(next);
+                    given_up = further;
                 }
                 return;
             }
+
+            // Otherwise ask the partners of the taken branches that fit to move.
             taken.retain(|place| {
                 let fits = self.run.fits(self.pair(readers[*place].id, writer));
                 if let Some(partner) = partners[*place]
                     && fits
                 {
-                    wanted.insert(*place, (at, left));
+                    wanted.insert(*place, (position, given_up));
                     waiting.push_back((partner, Some(*place)));
                 }
                 !fits
@@ -270,7 +295,7 @@ fn distinct(branches: &[Branch]) -> Vec<Branch> {
 }
 
 /// The incompatible change of `multipleOf`, if any.
-fn multiples(reader: &Number, writer: Option<&Number>) -> Option<&'static str> {
+fn multiple_of_change(reader: &Number, writer: Option<&Number>) -> Option<&'static str> {
     match writer {
         None => Some("MULTIPLE_OF_ADDED"),
         Some(writer) if is_multiple(writer, reader) => None,

@@ -19,7 +19,7 @@ enum Model {
 /// restricts them.
 struct RestKinds(&'static str, &'static str, &'static str);
 
-const OF_OBJECTS: [RestKinds; 2] = [
+const OBJECT_REST_KINDS: [RestKinds; 2] = [
     RestKinds(
         "/additionalProperties",
         "ADDITIONAL_PROPERTIES_REMOVED",
@@ -31,7 +31,7 @@ const OF_OBJECTS: [RestKinds; 2] = [
         "UNEVALUATED_PROPERTIES_NARROWED",
     ),
 ];
-const OF_ARRAYS: [RestKinds; 2] = [
+const ARRAY_REST_KINDS: [RestKinds; 2] = [
     RestKinds("/additionalItems", "ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"),
     RestKinds("/unevaluatedItems", "UNEVALUATED_ITEMS_REMOVED", "UNEVALUATED_ITEMS_NARROWED"),
 ];
@@ -49,6 +49,8 @@ pub(super) const LENIENTLY_ALLOWED: [&str; 9] = [
     "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
 ];
 
+/// The content model that `additionalProperties` or `additionalItems` gives, or else the matching
+/// `unevaluated…` keyword.
 fn model(schema: &JsonSchema, rest: Rest) -> Model {
     match (rest.additional, rest.unevaluated.map(|id| (id, schema.kind(id)))) {
         (Additional::Schema(id), _) => Model::Partial(id),
@@ -59,7 +61,8 @@ fn model(schema: &JsonSchema, rest: Rest) -> Model {
 }
 
 impl Judge<'_> {
-    fn object_to(&mut self, kind: &'static str, path: &str) {
+    /// Records an incompatibility, unless the policy is LENIENT and allows its kind.
+    fn refuse_unless_lenient(&mut self, kind: &'static str, path: &str) {
         if self.policy == Policy::Strict || !LENIENTLY_ALLOWED.contains(&kind) {
             self.refuse(kind, path);
         }
@@ -83,6 +86,8 @@ impl Judge<'_> {
         }
     }
 
+    /// Compares two objects: their shared, added and removed properties, their dependencies, and
+    /// their rules for additional properties.
     pub(super) fn objects(&mut self, reader: &Object, writer: &Object) {
         for (name, id) in &reader.properties {
             self.run.spend_on(name);
@@ -97,17 +102,20 @@ impl Judge<'_> {
             }
             self.require(*id, *written, || format!("/properties/{}", short(name)));
         }
+
         for (name, written) in &writer.properties {
             self.run.spend_on(name);
             if !reader.properties.contains_key(name) {
                 self.property_removed(name, *written, reader);
             }
         }
+
         self.dependencies(reader, writer);
-        self.rests(reader.rest, writer.rest, &OF_OBJECTS);
+        self.check_rests(reader.rest, writer.rest, &OBJECT_REST_KINDS);
     }
 
-    /// Checks a property that only the reader has a schema for.
+    /// Checks a property that only the reader has a schema for, `id`, against the writer's content
+    /// model.
     fn property_added(&mut self, name: &str, id: Id, is_required: bool, writer: &Object) {
         let path = format!("/properties/{}", short(name));
         let has_default = self.reader.nodes[id].has_default;
@@ -119,11 +127,11 @@ impl Judge<'_> {
                     (true, true) => "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL",
                     (true, false) => "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
                 };
-                return self.object_to(kind, &path);
+                return self.refuse_unless_lenient(kind, &path);
             }
             Model::Partial(written) => {
                 if !self.require(id, written, || path.clone()) {
-                    self.object_to(
+                    self.refuse_unless_lenient(
                         "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
                         &path,
                     );
@@ -131,6 +139,7 @@ impl Judge<'_> {
             }
             Model::Closed => {}
         }
+
         if is_required && !has_default {
             self.refuse("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", &path);
         }
@@ -148,15 +157,19 @@ impl Judge<'_> {
             }
             _ => return,
         };
-        self.object_to(kind, &path);
+        self.refuse_unless_lenient(kind, &path);
     }
 
+    /// Checks that the writer guarantees each dependency between properties that the reader
+    /// demands.
     fn dependencies(&mut self, reader: &Object, writer: &Object) {
         let path = |name: &str| format!("/dependencies/{}", short(name));
         for (name, needed) in &reader.dependent_names {
             let written = writer.dependent_names.get(name);
             let names = needed.iter().chain(written.into_iter().flatten()).chain([name]);
-            names.for_each(|name| self.run.spend_on(name));
+            for name in names {
+                self.run.spend_on(name);
+            }
             let kind = match written {
                 None => "DEPENDENCY_ARRAY_ADDED",
                 Some(written) if needed.is_subset(written) => continue,
@@ -165,6 +178,7 @@ impl Judge<'_> {
             };
             self.refuse(kind, &path(name));
         }
+
         for (name, id) in &reader.dependent_schemas {
             self.run.spend_on(name);
             match writer.dependent_schemas.get(name) {
@@ -174,68 +188,78 @@ impl Judge<'_> {
         }
     }
 
-    fn rests(&mut self, reader: Rest, writer: Rest, [additional, unevaluated]: &[RestKinds; 2]) {
+    /// Compares the rules for additional and for unevaluated properties or items. `kinds` has the
+    /// paths and the error kinds for these two keywords.
+    fn check_rests(&mut self, reader: Rest, writer: Rest, kinds: &[RestKinds; 2]) {
+        let [additional, unevaluated] = kinds;
         let RestKinds(path, removed, narrowed) = *additional;
         match (reader.additional, writer.additional) {
             (Additional::Absent | Additional::True, _) | (_, Additional::False) => {}
-            (Additional::False, _) => self.object_to(removed, path),
+            (Additional::False, _) => self.refuse_unless_lenient(removed, path),
             (Additional::Schema(id), Additional::Schema(written)) => {
                 self.require(id, written, || path.to_owned());
             }
-            (Additional::Schema(_), _) => self.object_to(narrowed, path),
+            (Additional::Schema(_), _) => self.refuse_unless_lenient(narrowed, path),
         }
+
         let RestKinds(path, removed, narrowed) = *unevaluated;
         let Some(id) = reader.unevaluated else { return };
         match (self.reader.kind(id), writer.unevaluated.map(|id| (id, self.writer.kind(id)))) {
             (_, Some((_, Kind::Never))) | (Kind::Any, Some(_)) => {}
-            (Kind::Never, _) => self.object_to(removed, path),
-            (_, None | Some((_, Kind::Any))) => self.object_to(narrowed, path),
+            (Kind::Never, _) => self.refuse_unless_lenient(removed, path),
+            (_, None | Some((_, Kind::Any))) => self.refuse_unless_lenient(narrowed, path),
             (_, Some((written, _))) => _ = self.require(id, written, || path.to_owned()),
         }
     }
 
+    /// Compares two arrays: the schema of all items, each position of their tuples, the rules for
+    /// additional items, and uniqueness.
     pub(super) fn arrays(&mut self, reader: &Array, writer: &Array) {
         match (reader.items, writer.items) {
             (Some(id), Some(written)) => _ = self.require(id, written, || "/items".to_owned()),
             (Some(_), None) => self.refuse("SCHEMA_ADDED", "/items"),
             (None, _) => {}
         }
+
+        // A position that only one tuple has is checked against the other array's content model.
         let [readers, writers] =
             [reader, writer].map(|array| array.tuple.as_deref().unwrap_or_default());
         let models = (model(self.reader, reader.rest), model(self.writer, writer.rest));
-        for at in 0..readers.len().max(writers.len()) {
+        for position in 0..readers.len().max(writers.len()) {
             self.run.spend(1);
-            let path = || format!("/items/{at}");
-            let kind = match (readers.get(at).copied(), writers.get(at).copied(), &models) {
-                (Some(id), Some(written), _) => {
-                    self.require(id, written, path);
-                    continue;
-                }
-                (Some(id), None, (_, Model::Open))
-                    if !matches!(self.reader.kind(id), Kind::Any) =>
-                {
-                    "ITEM_ADDED_TO_OPEN_CONTENT_MODEL"
-                }
-                (Some(id), None, (_, Model::Partial(written)))
-                    if !self.require(id, *written, path) =>
-                {
-                    "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
-                }
-                (None, Some(written), (Model::Partial(id), _))
-                    if !self.require(*id, written, path) =>
-                {
-                    "ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
-                }
-                (None, Some(written), (Model::Closed, _))
-                    if !matches!(self.writer.kind(written), Kind::Never) =>
-                {
-                    "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"
-                }
-                _ => continue,
-            };
+            let path = || format!("/items/{position}");
+            let kind =
+                match (readers.get(position).copied(), writers.get(position).copied(), &models) {
+                    (Some(id), Some(written), _) => {
+                        self.require(id, written, path);
+                        continue;
+                    }
+                    (Some(id), None, (_, Model::Open))
+                        if !matches!(self.reader.kind(id), Kind::Any) =>
+                    {
+                        "ITEM_ADDED_TO_OPEN_CONTENT_MODEL"
+                    }
+                    (Some(id), None, (_, Model::Partial(written)))
+                        if !self.require(id, *written, path) =>
+                    {
+                        "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+                    }
+                    (None, Some(written), (Model::Partial(id), _))
+                        if !self.require(*id, written, path) =>
+                    {
+                        "ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+                    }
+                    (None, Some(written), (Model::Closed, _))
+                        if !matches!(self.writer.kind(written), Kind::Never) =>
+                    {
+                        "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"
+                    }
+                    _ => continue,
+                };
             self.refuse(kind, &path());
         }
-        self.rests(reader.rest, writer.rest, &OF_ARRAYS);
+
+        self.check_rests(reader.rest, writer.rest, &ARRAY_REST_KINDS);
         if reader.is_unique && !writer.is_unique {
             self.refuse("UNIQUE_ITEMS_ADDED", "/uniqueItems");
         }

@@ -9,9 +9,11 @@ type Advice = [&'static str; 2];
 
 const KEEP: Advice = ["Remove it, or keep it as it was", "Keep it as it was"];
 
+/// Words a finding in the shape of Confluent's messages.
 pub(super) fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
     let path = if path.is_empty() { "#/".to_owned() } else { format!("#{path}") };
-    let (problem, advice) = of_contents(kind).unwrap_or_else(|| of_keywords(kind));
+    let (problem, advice) =
+        explain_content_change(kind).unwrap_or_else(|| explain_keyword_change(kind));
     let problem = problem.replace("{reader}", READER).replace("{writer}", WRITER);
     let detail = if detail.is_empty() { detail } else { format!(": {detail}") };
     let is_allowed = LENIENTLY_ALLOWED.contains(&kind) && !kind.contains("NOT_COVERED");
@@ -24,7 +26,8 @@ pub(super) fn explain(Finding { kind, path, detail }: Finding) -> Incompatibilit
     Incompatibility::new(kind, path, template).with_advice(advice)
 }
 
-fn of_contents(kind: &str) -> Option<(&'static str, Advice)> {
+/// Returns the problem and the advice for a change of properties or items; `None` for other kinds.
+fn explain_content_change(kind: &str) -> Option<(&'static str, Advice)> {
     Some(match kind {
         "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
         | "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL" => (
@@ -74,7 +77,8 @@ fn of_contents(kind: &str) -> Option<(&'static str, Advice)> {
     })
 }
 
-fn of_keywords(kind: &str) -> (&'static str, Advice) {
+/// Returns the problem and the advice for a change of any other keyword.
+fn explain_keyword_change(kind: &str) -> (&'static str, Advice) {
     match kind {
         "TYPE_CHANGED" | "COMBINED_TYPE_CHANGED" => (
             "The type in the {reader} schema does not take the type in the {writer} schema",

@@ -59,7 +59,7 @@ pub(super) fn load(
     if !matches!(root, Json::Object(_) | Json::Bool(_)) {
         return Err(SchemaError::invalid("a JSON Schema must be an object, true or false"));
     }
-    let draft = Draft::of(root, Draft::Seven);
+    let draft = Draft::detect(root, Draft::Seven);
     let mut loader = Loader {
         index: Index::new((root, draft), references),
         is_strict: strictness == Strictness::Strict,
@@ -71,6 +71,7 @@ pub(super) fn load(
         loaded: HashMap::new(),
         targets: Vec::new(),
     };
+
     let root = loader.schema(root, "the root")?;
     while let Some((id, (json, draft), uri)) = loader.targets.pop() {
         loader.draft = draft;
@@ -79,6 +80,7 @@ pub(super) fn load(
         })?;
         loader.nodes[id].kind = Kind::Ref(target);
     }
+
     loader.shorten_refs()?;
     loader.nodes.shrink_to_fit();
     Ok((loader.nodes, root, loader.patterns))
@@ -99,11 +101,12 @@ struct Loader<'a> {
 }
 
 impl<'a> Loader<'a> {
-    fn complain(&self, message: String) -> Loaded<()> {
+    fn refuse_if_strict(&self, message: String) -> Loaded<()> {
         if self.is_strict { Err(SchemaError::invalid(message)) } else { Ok(()) }
     }
 
-    /// The value of a keyword, if it is present and `read` can parse it.
+    /// Returns the value of the keyword `key`, if it is present and `read` can parse it. In a new
+    /// schema a value that it cannot parse is an error, which says that it must be `expected`.
     fn get<T>(
         &self,
         json: &'a Json,
@@ -113,7 +116,7 @@ impl<'a> Loader<'a> {
     ) -> Loaded<Option<T>> {
         let value = json.get(key).map(read);
         if let Some(None) = value {
-            self.complain(format!("\"{}\" must be {expected}", short(key)))?;
+            self.refuse_if_strict(format!("\"{}\" must be {expected}", short(key)))?;
         }
         Ok(value.flatten())
     }
@@ -128,10 +131,13 @@ impl<'a> Loader<'a> {
         Branch { id: self.add(kind), digest: hash(keyword) }
     }
 
+    /// Loads a schema, unless it is loaded already. `owner` is the keyword or property that has it,
+    /// for errors.
     fn schema(&mut self, json: &'a Json, owner: &str) -> Loaded<Id> {
         if let Some(id) = self.loaded.get(&address(json)) {
             return Ok(*id);
         }
+
         let id = match json {
             Json::Bool(false) => self.add(Kind::Never),
             Json::Bool(true) => self.add(Kind::Any),
@@ -144,13 +150,14 @@ impl<'a> Loader<'a> {
                 id
             }
             _ => {
-                self.complain(format!(
+                self.refuse_if_strict(format!(
                     "the schema for \"{}\" must be an object, true or false",
                     short(owner)
                 ))?;
                 self.add(Kind::Any)
             }
         };
+
         self.loaded.insert(address(json), id);
         Ok(id)
     }
@@ -177,6 +184,7 @@ impl<'a> Loader<'a> {
             [only] => only.id,
             _ => self.add(Kind::Combined(Criterion::All, parts)),
         };
+
         let properties = self.modern_child(json, "unevaluatedProperties")?;
         let items = self.modern_child(json, "unevaluatedItems")?;
         let node = &mut self.nodes[id];
@@ -188,11 +196,14 @@ impl<'a> Loader<'a> {
         Ok(id)
     }
 
+    /// Loads each group of keywords in a schema object as a node of its own.
     fn parts(&mut self, json: &'a Json) -> Loaded<Vec<Branch>> {
         let mut parts = self.refs(json)?;
+        // Before 2019-09 the keywords beside a `$ref` mean nothing.
         if !parts.is_empty() && self.draft != Draft::Modern {
             return Ok(parts);
         }
+
         self.values(json, &mut parts)?;
         self.combinations(json, &mut parts)?;
         self.types(json, &mut parts)?;
@@ -205,6 +216,7 @@ impl<'a> Loader<'a> {
         Ok(parts)
     }
 
+    /// Adds a node for each kind of `$ref` in a schema object. Its target is loaded later.
     fn refs(&mut self, json: &'a Json) -> Loaded<Vec<Branch>> {
         let mut parts = Vec::new();
         for key in &REF_KEYWORDS[..if self.draft == Draft::Modern { 3 } else { 1 }] {
@@ -214,7 +226,7 @@ impl<'a> Loader<'a> {
             match self.index.find(json, uri) {
                 Some(target) => self.targets.push((part.id, target, uri)),
                 None if is_meta_schema => {}
-                None => self.complain(format!(
+                None => self.refuse_if_strict(format!(
                     "the {key} \"{}\" is not in the schema or its references; nothing is fetched, so register it and name it in the references",
                     short(uri)
                 ))?,
@@ -224,6 +236,7 @@ impl<'a> Loader<'a> {
         Ok(parts)
     }
 
+    /// Adds the nodes for `enum` and `const`.
     fn values(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         if let Some(values) = self.get(json, "enum", "an array", Json::as_array)? {
             let keys = values.iter().map(|value| self.key(value)).collect::<Loaded<_>>()?;
@@ -249,6 +262,7 @@ impl<'a> Loader<'a> {
         Ok(key)
     }
 
+    /// Adds the nodes for `allOf`, `anyOf`, `oneOf` and `not`.
     fn combinations(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         let criteria =
             [("allOf", Criterion::All), ("anyOf", Criterion::Any), ("oneOf", Criterion::One)];
@@ -273,12 +287,13 @@ impl<'a> Loader<'a> {
     fn types(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         let read = |value: &'a Json| {
             let names = value.as_str().map(|name| vec![name]).or_else(|| value.as_strings())?;
-            let is_known = |name: &&str| TYPES.iter().any(|(known, ..)| known == name);
+            let is_known = |name: &&str| TYPES.iter().any(|(type_name, ..)| type_name == name);
             names.iter().all(is_known).then_some(names)
         };
         let expected =
             "array, boolean, integer, null, number, object or string, or a list of these";
         let demanded = self.get(json, "type", expected, read)?;
+
         let mut names = Vec::new();
         let mut branches = Vec::new();
         for name in demanded.iter().flatten() {
@@ -292,12 +307,12 @@ impl<'a> Loader<'a> {
         } else {
             parts.extend(branches);
         }
+
         let is_modern = self.draft == Draft::Modern;
         for (name, keywords, modern) in &TYPES {
-            let mut keywords = keywords
-                .iter()
-                .filter(|key| !(is_modern && **key == "format"))
-                .chain(modern.iter().filter(|_| is_modern));
+            let modern: &[&str] = if is_modern { modern } else { &[] };
+            let mut keywords =
+                keywords.iter().filter(|key| !(is_modern && **key == "format")).chain(modern);
             let is_done = names.contains(name) || (*name == "number" && names.contains(&"integer"));
             if !is_done && keywords.any(|key| json.get(key).is_some()) {
                 parts.push(self.typed(json, name, false)?);
@@ -306,6 +321,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
+    /// Adds the node for the keywords of the type `name`. `is_demanded` says that `type` names it.
     fn typed(&mut self, json: &'a Json, name: &str, is_demanded: bool) -> Loaded<Branch> {
         let (rules, measures): (_, &[_]) = match name {
             "null" => (Rules::Null, &[]),
@@ -334,11 +350,13 @@ impl<'a> Loader<'a> {
         if self.is_strict
             && let Err(error) = check_syntax(source)
         {
-            self.complain(format!("the pattern {} is not valid: {error}", short(source)))?;
+            self.refuse_if_strict(format!("the pattern {} is not valid: {error}", short(source)))?;
         }
         Ok(self.patterns.add(source))
     }
 
+    /// Loads the keywords that limit one of `measures`, such as `maxLength`. `minContains` defaults
+    /// to 1.
     fn limits(&self, json: &'a Json, measures: &[Measure]) -> Loaded<Vec<Limit>> {
         let mut limits = Vec::new();
         for bound in BOUNDS.iter().filter(|bound| measures.contains(&bound.measure)) {
@@ -349,19 +367,23 @@ impl<'a> Loader<'a> {
             if bound.measure == Measure::Contained && !has_contains {
                 continue;
             }
+
             // In draft 4 `exclusiveMaximum` is a switch for `maximum`.
             if is_exclusive && self.draft == Draft::Four {
                 let is_on = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
-                let is_its = |limit: &&mut Limit| limit.bound.beyond() == bound.beyond();
-                if let Some(limit) = limits.iter_mut().find(is_its) {
+                if let Some(limit) = limits
+                    .iter_mut()
+                    .find(|limit: &&mut Limit| limit.bound.beyond() == bound.beyond())
+                {
                     limit.is_exclusive = is_on == Some(true);
                 }
                 continue;
             }
+
             let read = |value: &Json| {
-                value
-                    .as_number()
-                    .filter(|n| !is_count || n.as_f64().is_some_and(|n| n.fract() == 0.0))
+                value.as_number().filter(|number| {
+                    !is_count || number.as_f64().is_some_and(|number| number.fract() == 0.0)
+                })
             };
             let value = self
                 .get(json, key, if is_count { "an integer" } else { "a number" }, read)?
@@ -380,6 +402,8 @@ impl<'a> Loader<'a> {
         })
     }
 
+    /// Loads the keywords of an array. A tuple is `prefixItems` in the modern drafts, and otherwise
+    /// a list in `items`. The keyword for the items after the tuple differs accordingly.
     fn array(&mut self, json: &'a Json) -> Loaded<Rules> {
         let is_modern = self.draft == Draft::Modern;
         let prefix = if is_modern {
@@ -387,17 +411,18 @@ impl<'a> Loader<'a> {
         } else {
             None
         };
-        let (schemas, rest, has_items) = match (prefix, json.get("items")) {
+        let (schemas, rest_keyword, has_items) = match (prefix, json.get("items")) {
             (Some(prefix), _) => (Some(prefix), "items", false),
             (None, Some(Json::Array(tuple))) => (Some(tuple.as_slice()), "additionalItems", false),
             (None, Some(Json::Bool(_))) if is_modern => (Some(&[][..]), "items", false),
             (None, _) => (None, "additionalItems", true),
         };
+
         let mut tuple = Vec::new();
         for schema in schemas.unwrap_or_default() {
             tuple.push(self.schema(schema, "items")?);
         }
-        let additional = self.additional(json, rest)?;
+        let additional = self.additional(json, rest_keyword)?;
         Ok(Rules::Array(Box::new(Array {
             items: if has_items { self.child(json, "items")? } else { None },
             tuple: schemas.map(|_| tuple),
@@ -407,6 +432,7 @@ impl<'a> Loader<'a> {
         })))
     }
 
+    /// Loads the keywords of an object: its properties, patterns and dependencies.
     fn object(&mut self, json: &'a Json) -> Loaded<Rules> {
         let mut object = self.object_head(json)?;
         for (name, schema) in self.entries(json, "properties")? {
@@ -419,6 +445,7 @@ impl<'a> Loader<'a> {
         for (source, schema) in self.entries(json, "patternProperties")? {
             object.patterns.push((self.pattern(source)?, self.schema(schema, source)?));
         }
+
         let keys = ["dependencies", "dependentRequired", "dependentSchemas"];
         for key in &keys[..if self.draft == Draft::Modern { 3 } else { 1 }] {
             for (name, value) in self.entries(json, key)? {
@@ -465,7 +492,7 @@ impl<'a> Loader<'a> {
                 chain.insert(end);
                 end = target;
                 if chain.contains(&end) {
-                    self.complain(
+                    self.refuse_if_strict(
                         "a $ref is part of a cycle of $refs that never reaches a schema".to_owned(),
                     )?;
                     end = self.add(Kind::Any);

@@ -28,6 +28,7 @@ pub(super) struct Matchers {
 /// The plan for the values at one place.
 #[derive(Default)]
 pub(super) struct State {
+    /// The kinds of values that the schema allows, as bits.
     pub(super) kinds: u8,
     pub(super) is_hidden: bool,
     /// The tags with pseudonyms without which the schemas would not hide this value.
@@ -36,14 +37,16 @@ pub(super) struct State {
     pub(super) blank: Vec<u8>,
     /// Whether the schema accepts that text.
     pub(super) is_blank_valid: bool,
+    /// The state of an array's items.
     pub(super) items: usize,
     /// Whether the schema refuses an empty array.
     pub(super) needs_items: bool,
     /// The properties, by the length of their names and then by name.
     pub(super) properties: Vec<Property>,
-    /// The state of the other properties. They are kept if the schema describes them all, or a pattern in `naming`
-    /// finds them, unless one in `hiding` does.
+    /// The state of the other properties. They are kept if `names_all` is set or a pattern in
+    /// `naming` matches them, unless a pattern in `hiding` does.
     pub(super) rest: usize,
+    /// Whether the schema describes all other properties.
     pub(super) names_all: bool,
     pub(super) naming: Vec<PatternId>,
     pub(super) hiding: Vec<PatternId>,
@@ -78,6 +81,8 @@ pub(crate) struct Buffers {
 }
 
 impl JsonPlan {
+    /// Copies the JSON in `payload` to `out`, without what is hidden or not named by the schema.
+    /// Anything after the first value is dropped.
     pub(crate) fn run(
         &self,
         payload: &[u8],
@@ -90,21 +95,24 @@ impl JsonPlan {
         scratch.path.push(b'$');
         scratch.paths.extend(paths.start());
         paths.advance(&mut scratch.paths, b"$");
+
         let rest = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
         let steps_left = 64 * payload.len() + 10_000;
         let outcome = Outcome::default();
         let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
+
         let root = &self.states[self.root];
         if let Some(tag) = run.pseudonym(root, false)
             && root.is_hidden
         {
             run.hash(tag, root)?;
         } else if root.is_hidden {
-            run.pass(0)?;
+            run.skip_value(0)?;
             run.out.put_blank(&root.blank)?;
         } else {
             run.value(self.root, 0)?;
         }
+
         let may_hide = self.has_tags || paths.words() > 0;
         Ok(Outcome {
             is_changed: may_hide || run.outcome.is_changed || run.peek().is_some(),
@@ -114,6 +122,7 @@ impl JsonPlan {
     }
 }
 
+/// The state of masking one payload.
 struct Run<'a, 'o> {
     plan: &'a JsonPlan,
     rest: &'a [u8],
@@ -135,7 +144,8 @@ impl<'a> Run<'a, '_> {
     }
 
     #[inline]
-    fn takes(&mut self, byte: u8) -> bool {
+    /// Consumes `byte` if it is next after white space, and returns whether it was.
+    fn take(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.rest = &self.rest[usize::from(is_next)..];
         is_next
@@ -154,7 +164,7 @@ impl<'a> Run<'a, '_> {
             if self.rest[end] == b'"' {
                 return Ok((self.rest.split_off(..=end).ok_or(NOT_JSON)?, has_escape));
             }
-            end = end + 2;
+            end += 2;
             has_escape = true;
         }
     }
@@ -169,12 +179,16 @@ impl<'a> Run<'a, '_> {
             [b'0'..=b'9', ..] | [b'-', b'0'..=b'9', ..] => {
                 self.rest.iter().take_while(is_digit).count()
             }
-            rest => words.iter().find(|it| rest.starts_with(it.as_bytes())).ok_or(NOT_JSON)?.len(),
+            rest => {
+                words.iter().find(|word| rest.starts_with(word.as_bytes())).ok_or(NOT_JSON)?.len()
+            }
         };
         self.rest.split_off(..length).ok_or(NOT_JSON)
     }
 
-    /// The tag whose pseudonym replaces the next value, which is hidden.
+    /// Returns the tag whose pseudonym replaces the next value, which is hidden. That is the first
+    /// tag without which neither the schemas nor the paths of the other tags would hide it. Objects
+    /// and arrays get no pseudonym.
     fn pseudonym(&mut self, state: &State, is_on_path: bool) -> Option<usize> {
         let is_free = |tag: &usize| {
             let paths = &self.plan.without[*tag].paths;
@@ -206,7 +220,7 @@ impl<'a> Run<'a, '_> {
     }
 
     /// Reads over a value without copying it.
-    fn pass(&mut self, depth: usize) -> Result<(), Misfit> {
+    fn skip_value(&mut self, depth: usize) -> Result<(), Misfit> {
         self.outcome.has_lost = true;
         let start = self.out.bytes.len();
         match self.peek() {
@@ -217,6 +231,7 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
+    /// Copies the next value by the plan's state with the index `state`.
     fn value(&mut self, state: usize, depth: usize) -> Result<(), Misfit> {
         let plan = self.plan;
         let state = &plan.states[state];
@@ -226,10 +241,12 @@ impl<'a> Run<'a, '_> {
             b'[' => (ARRAY, b']'),
             _ => (SCALAR, 0),
         };
+
         // A text in the place of an object may be that object, encoded twice.
         if state.kinds & kind == 0 && first != b'n' {
             return Err("a value has another type than its schema");
         }
+
         if kind == SCALAR {
             let text = self.scalar()?;
             self.out.bytes.extend_from_slice(text);
@@ -238,10 +255,12 @@ impl<'a> Run<'a, '_> {
         if depth > VALUE_DEPTH_MAX {
             return Err(TOO_DEEP);
         }
+
         self.rest = &self.rest[1..];
         self.out.bytes.push(first);
+        // Each member that is kept is followed by a comma.
         let start = self.out.bytes.len();
-        let mut is_closed = self.takes(close);
+        let mut is_closed = self.take(close);
         while !is_closed {
             if kind == OBJECT {
                 self.property(state, depth + 1)?;
@@ -252,17 +271,18 @@ impl<'a> Run<'a, '_> {
                         self.hash(tag, items)?;
                         self.out.bytes.push(b',');
                     }
-                    None => self.pass(depth + 1)?,
+                    None => self.skip_value(depth + 1)?,
                 }
             } else {
                 self.value(state.items, depth + 1)?;
                 self.out.bytes.push(b',');
             }
-            is_closed = !self.takes(b',');
-            if is_closed && !self.takes(close) {
+            is_closed = !self.take(b',');
+            if is_closed && !self.take(close) {
                 return Err(NOT_JSON);
             }
         }
+
         // Takes back the comma behind the last member.
         self.out.bytes.truncate(start.max(self.out.bytes.len() - 1));
         self.out.bytes.push(close);
@@ -273,33 +293,39 @@ impl<'a> Run<'a, '_> {
     fn property(&mut self, owner: &State, depth: usize) -> Result<(), Misfit> {
         let plan = self.plan;
         let (quoted, has_escape) = self.string()?;
-        if !self.takes(b':') {
+        if !self.take(b':') {
             return Err(NOT_JSON);
         }
+
         let Buffers { name: unescaped, paths: open, path } = &mut *self.scratch;
         let mut name = &quoted[1..quoted.len() - 1];
         if has_escape {
             unescape(name, unescaped).ok_or(NOT_JSON)?;
             name = unescaped.as_slice();
         }
+
+        // Advance a copy of the enclosing object's path state by this name. It is dropped at the
+        // end.
         let paths = &plan.matchers.paths;
-        let outer = open.len();
+        let outer_states = open.len();
         let outer_path = path.len();
         let is_on_path = paths.words() > 0 && {
             if !plan.without.is_empty() {
                 path.extend(b".".iter().chain(name));
             }
-            open.extend_from_within(outer - paths.words()..);
-            paths.advance(&mut open[outer..], b".");
-            paths.advance(&mut open[outer..], name)
+            open.extend_from_within(outer_states - paths.words()..);
+            paths.advance(&mut open[outer_states..], b".");
+            paths.advance(&mut open[outer_states..], name)
         };
         self.outcome.has_hidden |= is_on_path;
-        let found = plan
+
+        // A hidden property is left out, unless it is required or gets a pseudonym.
+        let property = plan
             .find(owner, name, &mut self.steps_left)?
             .map(|(id, is_required)| (id, &plan.states[id], is_required));
-        let hidden = found.filter(|(_, state, _)| is_on_path || state.is_hidden);
+        let hidden = property.filter(|(_, state, _)| is_on_path || state.is_hidden);
         let pseudonym = hidden.and_then(|(_, state, _)| self.pseudonym(state, is_on_path));
-        match found {
+        match property {
             Some((id, state, is_required))
                 if is_required || hidden.is_none() || pseudonym.is_some() =>
             {
@@ -308,7 +334,7 @@ impl<'a> Run<'a, '_> {
                 if let Some(tag) = pseudonym {
                     self.hash(tag, state)?;
                 } else if hidden.is_some() {
-                    self.pass(depth)?;
+                    self.skip_value(depth)?;
                     self.out.put_blank(&state.blank)?;
                 } else {
                     self.value(id, depth)?;
@@ -317,52 +343,69 @@ impl<'a> Run<'a, '_> {
             }
             _ => {
                 self.outcome.is_changed = true;
-                self.pass(depth)?;
+                self.skip_value(depth)?;
             }
         }
-        self.scratch.paths.truncate(outer);
+
+        self.scratch.paths.truncate(outer_states);
         self.scratch.path.truncate(outer_path);
         Ok(())
     }
 }
 
 impl JsonPlan {
-    /// The state of a property, and whether it is required. None if it is left out.
+    /// Returns the state of the property `name` of `owner`, and whether it is required. Returns
+    /// `None` if the property is left out.
     fn find(
         &self,
         owner: &State,
         name: &[u8],
         steps_left: &mut usize,
     ) -> Result<Option<(usize, bool)>, Misfit> {
-        let order = |it: &Property| (it.name.len(), &*it.name).cmp(&(name.len(), name));
-        if let Ok(at) = owner.properties.binary_search_by(order) {
-            let property = &owner.properties[at];
+        let order =
+            |property: &Property| (property.name.len(), &*property.name).cmp(&(name.len(), name));
+        if let Ok(index) = owner.properties.binary_search_by(order) {
+            let property = &owner.properties[index];
             return Ok(property.state.map(|state| (state, property.is_required)));
         }
-        let mut any_finds = |patterns: &[PatternId]| -> Result<bool, Misfit> {
-            for pattern in patterns {
-                let name = str::from_utf8(name).map_err(|_| NOT_JSON)?;
-                let spend =
-                    |steps| steps_left.checked_sub(steps).map(|it| *steps_left = it).is_some();
-                let finds = self.matchers.patterns.finds(*pattern, name, spend);
-                if finds.map_err(|_| "a pattern of its schema takes too long")? {
-                    return Ok(true);
-                }
+
+        let is_named = owner.names_all || self.matches_any(&owner.naming, name, steps_left)?;
+        let is_kept = is_named && !self.matches_any(&owner.hiding, name, steps_left)?;
+        Ok(is_kept.then_some((owner.rest, false)))
+    }
+
+    /// Whether any of `patterns` is found in `name`. The work is subtracted from `steps_left`.
+    fn matches_any(
+        &self,
+        patterns: &[PatternId],
+        name: &[u8],
+        steps_left: &mut usize,
+    ) -> Result<bool, Misfit> {
+        for pattern in patterns {
+            let name = str::from_utf8(name).map_err(|_| NOT_JSON)?;
+            let spend = |steps| {
+                let Some(left) = steps_left.checked_sub(steps) else { return false };
+                *steps_left = left;
+                true
+            };
+            let finds = self.matchers.patterns.finds(*pattern, name, spend);
+            if finds.map_err(|_| "a pattern of its schema takes too long")? {
+                return Ok(true);
             }
-            Ok(false)
-        };
-        let is_named = owner.names_all || any_finds(&owner.naming)?;
-        Ok((is_named && !any_finds(&owner.hiding)?).then_some((owner.rest, false)))
+        }
+        Ok(false)
     }
 }
 
-/// Replaces `out` by the content of a string.
+/// Replaces `out` by `text`, the inside of a JSON string, with its escapes resolved. Returns `None`
+/// if an escape is invalid.
 fn unescape(mut text: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let unit = |text: &mut &[u8]| {
         text.split_off(..4)?
             .iter()
             .try_fold(0, |unit, digit| Some(unit * 16 + char::from(*digit).to_digit(16)?))
     };
+
     out.clear();
     while let Some(&byte) = text.split_off_first() {
         if byte != b'\\' {

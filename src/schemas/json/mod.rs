@@ -56,10 +56,11 @@ impl JsonSchema {
         let json = read_schema(text, Comments::Refused)?;
         let mut documents = Vec::new();
         for reference in references {
-            let document = read_schema(reference.text, Comments::Refused);
-            documents
-                .push((reference.name, document.map_err(|error| error.in_reference(reference))?));
+            let document = read_schema(reference.text, Comments::Refused)
+                .map_err(|error| error.in_reference(reference))?;
+            documents.push((reference.name, document));
         }
+
         let (nodes, root, patterns) = load::load(&json, &documents, strictness)?;
         let properties = json.get("properties").and_then(Json::as_object).unwrap_or_default();
         Ok(Self {

@@ -214,10 +214,11 @@ pub(super) fn key_of(value: &Value) -> String {
     key
 }
 
+/// Appends the comparable form of `value` to `key`.
 fn write_key(value: &Value, key: &mut String) {
     match value {
-        Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
-            Some(whole) if whole.fract() == 0.0 && whole.abs() < 1e30 => {
+        Value::Number(number) => match number.as_f64() {
+            Some(whole) if number.is_f64() && whole.fract() == 0.0 && whole.abs() < 1e30 => {
                 key.push_str(&(whole as i128).to_string());
             }
             _ => key.push_str(&number.to_string()),

@@ -28,6 +28,8 @@ pub(super) struct Origins<'a> {
     pub(super) named: Vec<(&'a Json, u64)>,
     /// The objects to which a dynamic reference may lead.
     pub(super) dynamic: Vec<&'a Json>,
+    /// For each part of a schema, by its address: the schema that contains it, and the step from
+    /// there.
     parts: HashMap<usize, (&'a Json, Step)>,
 }
 
@@ -36,16 +38,20 @@ impl<'a> Origins<'a> {
         self.definition(document, subject, hash(subject));
     }
 
+    /// Notes `json` as a definition with the hash `name`, and the same for each item if it is a
+    /// list.
     fn definition(&mut self, json: &'a Json, subject: &str, name: u64) {
         if matches!(json, Json::Object(_) | Json::Bool(true)) {
             self.named.push((json, name));
         }
-        for (at, item) in json.as_array().unwrap_or_default().iter().enumerate() {
-            self.definition(item, subject, hash((name, at)));
+        for (index, item) in json.as_array().unwrap_or_default().iter().enumerate() {
+            self.definition(item, subject, hash((name, index)));
         }
         self.schema(json, subject, name);
     }
 
+    /// Notes the definitions, the anchors and the parts within the schema `json`. `name` is the
+    /// hash of its place in the document.
     fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
         for (key, value) in json.as_object().unwrap_or_default() {
             let key = if key == "$defs" { "definitions" } else { key };
@@ -55,9 +61,11 @@ impl<'a> Origins<'a> {
                 "default" | "examples" | "const" | "enum" => {}
                 "$dynamicAnchor" | "$recursiveAnchor" => self.dynamic.push(json),
                 "$anchor" | "$id" => self.named.push((json, hash((subject, key, value)))),
-                "definitions" => entries
-                    .iter()
-                    .for_each(|(key, it)| self.definition(it, subject, hash((name, key)))),
+                "definitions" => {
+                    for (key, definition) in entries {
+                        self.definition(definition, subject, hash((name, key)));
+                    }
+                }
                 "properties" => {
                     for (key, part) in entries {
                         self.parts

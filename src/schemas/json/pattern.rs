@@ -21,7 +21,9 @@ pub(super) type PatternId = usize;
 
 #[derive(Debug, Default)]
 pub(super) struct Patterns {
-    all: Vec<(String, OnceLock<Option<Box<Compiled>>>)>,
+    /// Each pattern's source, and its compiled form once it was used; `None` if it cannot be
+    /// compiled.
+    entries: Vec<(String, OnceLock<Option<Box<Compiled>>>)>,
     ids: HashMap<String, PatternId>,
     spent: AtomicUsize,
 }
@@ -29,8 +31,10 @@ pub(super) struct Patterns {
 #[derive(Debug)]
 struct Compiled {
     regex: Regex,
-    /// The work charged for each match, and for every 64 bytes of text.
-    work: (usize, usize),
+    /// The work charged for each match.
+    work_per_match: usize,
+    /// The work charged for every 64 bytes of text, at least.
+    work_per_64_bytes: usize,
     /// The number of automaton states. At worst all are visited for each byte, and 64 such visits count as 1.
     states: usize,
     /// Whether matching the pattern may rescan the text from each position.
@@ -41,26 +45,26 @@ impl Compiled {
     /// The worst-case work of matching this pattern against a text of this length.
     fn work_for(&self, bytes: usize) -> usize {
         let passes = if self.rereads { bytes } else { 1 };
-        let rate = self.work.1.max(self.states.saturating_mul(passes));
-        self.work.0 + bytes.saturating_mul(rate) / 64
+        let rate = self.work_per_64_bytes.max(self.states.saturating_mul(passes));
+        self.work_per_match + bytes.saturating_mul(rate) / 64
     }
 }
 
 impl Patterns {
     pub(super) fn add(&mut self, source: &str) -> PatternId {
         *self.ids.entry(source.to_owned()).or_insert_with(|| {
-            self.all.push((source.to_owned(), OnceLock::new()));
-            self.all.len() - 1
+            self.entries.push((source.to_owned(), OnceLock::new()));
+            self.entries.len() - 1
         })
     }
 
     pub(super) fn source(&self, id: PatternId) -> &str {
-        &self.all[id].0
+        &self.entries[id].0
     }
 
     /// The memory limit for the compiled patterns of this schema.
     pub(super) fn budget(&self) -> usize {
-        if self.all.is_empty() { 0 } else { ALL_SIZES_MAX }
+        if self.entries.is_empty() { 0 } else { ALL_SIZES_MAX }
     }
 
     /// The part of the budget that compiled patterns have taken.
@@ -75,45 +79,59 @@ impl Patterns {
         text: &str,
         spend: impl FnOnce(usize) -> bool,
     ) -> Result<bool, String> {
-        let (source, compiled) = &self.all[id];
+        let (source, compiled) = &self.entries[id];
         let failed = |reason| format!("the pattern {} {reason}", short(source));
         let compiled = compiled
             .get_or_init(|| self.compile(source))
             .as_ref()
             .ok_or_else(|| failed("is too large, or has a syntax that is not supported"))?;
-        let is_allowed = spend(compiled.work_for(text.len()));
-        let found = is_allowed.then(|| compiled.regex.is_match(text).ok()).flatten();
-        found.ok_or_else(|| failed("takes too long"))
+
+        if spend(compiled.work_for(text.len()))
+            && let Ok(is_match) = compiled.regex.is_match(text)
+        {
+            return Ok(is_match);
+        }
+        Err(failed("takes too long"))
     }
 
+    /// Compiles a pattern under the smallest of `SIZES` that suffices, and charges the budget for
+    /// each attempt. Returns `None` if the pattern is too large or not supported.
     fn compile(&self, source: &str) -> Option<Box<Compiled>> {
-        let source = (source.len() <= SOURCE_BYTES_MAX).then(|| translate(source))?;
+        if source.len() > SOURCE_BYTES_MAX {
+            return None;
+        }
+        let source = translate(source);
+
         // A pattern with look-around or back references is split into several automata, and matched by backtracking.
         let tree = Expr::parse_tree(&source).ok()?;
         let pieces = backtracking_parts(&tree.expr);
         let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
         let states = states(&tree.expr);
         let rereads = pieces.is_some() && !looks_once(&tree.expr);
+
         SIZES.into_iter().find_map(|size| {
             let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
-            let pay = |spent: usize| spent.checked_add(cost).filter(|all| *all <= ALL_SIZES_MAX);
+            let pay =
+                |spent: usize| spent.checked_add(cost).filter(|total| *total <= ALL_SIZES_MAX);
             self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay).ok()?;
+
             let mut builder = RegexBuilder::new(&source);
             builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(size);
             let regex = builder.delegate_dfa_size_limit(size).build().ok()?;
             let per_text = size / SIZES[0];
-            let work = if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
-            Some(Box::new(Compiled { regex, work, states, rereads }))
+            let (work_per_match, work_per_64_bytes) =
+                if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
+            Some(Box::new(Compiled { regex, work_per_match, work_per_64_bytes, states, rereads }))
         })
     }
 }
 
 /// The number of parts of an expression, if it needs more than an automaton: look-around, or a back reference.
 fn backtracking_parts(root: &Expr) -> Option<usize> {
-    let mut left = vec![root];
+    let mut to_visit = vec![root];
     let mut count = 0;
     let mut is_plain = true;
-    while let Some(expr) = left.pop() {
+    while let Some(expr) = to_visit.pop() {
         match expr {
             Expr::Empty | Expr::Literal { .. } | Expr::Assertion(_) => {}
             Expr::Any { .. } | Expr::Delegate { .. } => count += 1,
@@ -122,23 +140,23 @@ fn backtracking_parts(root: &Expr) -> Option<usize> {
             Expr::SubroutineCall(_) => return Some(usize::MAX),
             _ => is_plain = false,
         }
-        left.extend(expr.children_iter());
+        to_visit.extend(expr.children_iter());
     }
     (!is_plain).then_some(count + 1)
 }
 
 /// The number of parts of an expression, with its counted repetitions written out.
 fn states(root: &Expr) -> usize {
-    let mut left = vec![(root, 1_usize)];
+    let mut to_visit = vec![(root, 1_usize)];
     let mut count = 0_usize;
-    while let Some((expr, times)) = left.pop() {
+    while let Some((expr, times)) = to_visit.pop() {
         count = count.saturating_add(times);
         let copies = match expr {
             Expr::Repeat { lo, hi, .. } if *hi == usize::MAX => (*lo).max(1),
             Expr::Repeat { hi, .. } => *hi,
             _ => 1,
         };
-        left.extend(expr.children_iter().map(|child| (child, times.saturating_mul(copies))));
+        to_visit.extend(expr.children_iter().map(|child| (child, times.saturating_mul(copies))));
     }
     count
 }
@@ -154,14 +172,14 @@ fn looks_once(root: &Expr) -> bool {
 
 /// The number of parts of classes that ignore case and may reach beyond ASCII: escapes, inner classes, other letters.
 fn wide_folds(root: &Expr) -> usize {
-    let mut left = vec![root];
+    let mut to_visit = vec![root];
     let mut count = 0;
-    while let Some(expr) = left.pop() {
+    while let Some(expr) = to_visit.pop() {
         if let Expr::Delegate { inner, casei: true } = expr {
             let members = inner.strip_prefix('[').unwrap_or(inner.as_str());
             count += members.matches(|c: char| c == '\\' || c == '[' || !c.is_ascii()).count();
         }
-        left.extend(expr.children_iter());
+        to_visit.extend(expr.children_iter());
     }
     count
 }
@@ -181,7 +199,8 @@ pub(super) fn check_syntax(source: &str) -> Result<(), String> {
     }
 }
 
-/// In JSON Schema `\d` and `\w` are ASCII, an escaped sign is that sign, and a class has no classes or operators in it.
+/// Translates a pattern from JSON Schema's dialect to that of `fancy_regex`. In JSON Schema `\d`
+/// and `\w` are ASCII, an escaped sign is that sign, and a class has no classes or operators in it.
 fn translate(source: &str) -> String {
     let mut out = String::new();
     let mut in_class = false;
@@ -198,6 +217,7 @@ fn translate(source: &str) -> String {
                         's' => "\\s",
                         _ => "\\S",
                     });
+                    // After such an escape a dash is itself, and begins no range.
                     if in_class && characters.next_if_eq(&'-').is_some() {
                         out.push_str("\\-");
                     }

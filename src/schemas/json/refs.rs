@@ -22,7 +22,8 @@ pub(super) enum Draft {
 }
 
 impl Draft {
-    pub(super) fn of(json: &Json, default: Self) -> Self {
+    /// The draft that the `$schema` of `json` names, or else `default`.
+    pub(super) fn detect(json: &Json, default: Self) -> Self {
         let uri = json.get("$schema").and_then(Json::as_str).unwrap_or_default();
         match meta_schema(uri).map(|path| path.trim_end_matches('#')) {
             Some("schema" | "draft-04/schema") => Self::Four,
@@ -59,6 +60,7 @@ struct Scope<'a> {
     top: Place<'a>,
 }
 
+/// The targets of `$ref`s in a schema and its references. Values are keyed by their memory address.
 #[derive(Default)]
 pub(super) struct Index<'a> {
     by_uri: HashMap<Rc<str>, Place<'a>>,
@@ -78,7 +80,7 @@ impl<'a> Index<'a> {
         let base = index.scan(root.0, &Scope { uri: "".into(), top: root });
         for (name, json) in references {
             let name = name.trim_end_matches('#');
-            let top = (json, Draft::of(json, root.1));
+            let top = (json, Draft::detect(json, root.1));
             let uri: Rc<str> = join(&base, name).into();
             // The registered name takes precedence over an `$id` of the same spelling.
             index.by_uri.insert(join("", name).into(), top);
@@ -101,6 +103,8 @@ impl<'a> Index<'a> {
         scope.uri
     }
 
+    /// Notes the `$id`, the anchors and the `$ref` of one value, and returns the scope that holds
+    /// in it.
     fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
         let mut scope = outer.clone();
         let draft = outer.top.1;
@@ -111,9 +115,11 @@ impl<'a> Index<'a> {
         let is_ignored =
             draft != Draft::Modern && text("$ref").is_some() && !std::ptr::eq(json, outer.top.0);
         if !id.is_empty() && !is_ignored && outer.uri.len() + id.len() <= URI_BYTES_MAX {
-            scope = Scope { uri: join(&outer.uri, id).into(), top: (json, Draft::of(json, draft)) };
+            scope =
+                Scope { uri: join(&outer.uri, id).into(), top: (json, Draft::detect(json, draft)) };
             self.by_uri.entry(scope.uri.clone()).or_insert(scope.top);
         }
+
         for name in [Some(anchor), text("$anchor"), text("$dynamicAnchor")].into_iter().flatten() {
             if !name.is_empty() {
                 self.anchors.entry((address(scope.top.0), name)).or_insert(json);
@@ -134,20 +140,21 @@ impl<'a> Index<'a> {
             "" => scope.top,
             _ => relative_to(&scope.uri).or_else(|| relative_to(""))?,
         };
+
         let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return Some((self.anchor(top, &fragment)?, draft));
         }
         // Confluent's registry lets `$defs` stand for `definitions`.
         let older = fragment.strip_prefix("/$defs/").map(|rest| format!("/definitions/{rest}"));
-        let found = self.walk(top, &fragment).or_else(|| self.walk(top, &older?))?;
-        Some((found, draft))
+        let target = self.walk(top, &fragment).or_else(|| self.walk(top, &older?))?;
+        Some((target, draft))
     }
 
     /// A hash of a JSON value that ignores the order of keys.
     pub(super) fn digest(&mut self, json: &Json) -> u64 {
         let mut digest = match (self.digests.get(&address(json)), json) {
-            (Some(known), _) => return *known,
+            (Some(digest), _) => return *digest,
             (None, Json::Array(_)) => 1_u64,
             (None, Json::Object(_)) => 2,
             (None, _) => return hash(json),
@@ -167,6 +174,7 @@ impl<'a> Index<'a> {
         anchors.get(&(address(top), name)).copied()
     }
 
+    /// Follows a JSON pointer from `top`.
     fn walk(&mut self, top: &'a Json, pointer: &str) -> Option<&'a Json> {
         pointer.split('/').skip(1).try_fold(top, |json, step| match json {
             Json::Array(items) => items.get(step.parse::<usize>().ok()?),
@@ -185,14 +193,19 @@ fn join(base: &str, uri: &str) -> String {
     if uri.split('/').next().is_some_and(|first| first.contains(':')) {
         return uri.to_owned();
     }
+
     let host = base.find("://").map(|end| end + 3);
     let path = host.map_or(0, |host| base[host..].find('/').map_or(base.len(), |end| host + end));
     let (origin, path) = base.split_at(path);
     if let (Some(host), Some(rest)) = (host, uri.strip_prefix("//")) {
         return [&base[..host], rest].concat();
     }
-    let folder =
-        path.rsplit_once('/').filter(|_| !uri.starts_with('/')).map_or("", |(folder, _)| folder);
+
+    let folder = match path.rsplit_once('/') {
+        Some((folder, _)) if !uri.starts_with('/') => folder,
+        _ => "",
+    };
+
     let mut steps = Vec::new();
     for step in folder.split('/').chain(uri.split('/')) {
         match step {

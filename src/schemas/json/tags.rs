@@ -1,8 +1,9 @@
 //! Reads the tags in all versions of a JSON Schema, and compiles the plan that `mask` runs.
 //!
-//! A record is not validated, so every schema that could apply to a value counts: all branches of `oneOf` and the like,
-//! and the schemas at the same place in the other versions. A state of the plan is such a set of schemas. Only those of
-//! the record's own version name properties.
+//! A record is not validated, so every schema that could apply to a value counts: all branches of
+//! `oneOf` and the like, and the schemas at the same place in the other versions. A state of the
+//! plan is such a set of schemas. Only the schemas of the record's own version decide which
+//! properties are known, and so kept.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -37,6 +38,7 @@ struct Node {
     names: Vec<u64>,
     /// If a `$ref` points at this part of a schema: the same part in all versions.
     kin: Set,
+    /// The schemas that apply to the same value: branches, conditions and the targets of `$ref`s.
     same_value: Vec<Id>,
     properties: BTreeMap<String, Id>,
     patterns: Vec<(PatternId, Id)>,
@@ -58,6 +60,7 @@ pub(crate) struct Graph {
     nodes: Vec<Node>,
     /// The nodes of each version, its root first.
     versions: HashMap<usize, Range<Id>>,
+    /// The nodes of all versions that have the same name as a definition, by the hash of that name.
     namesakes: HashMap<u64, Vec<Id>>,
     /// The parts that a `$ref` points at, each with its definition and the way from there.
     parts: BTreeMap<Id, (Id, Vec<Step>)>,
@@ -78,11 +81,13 @@ fn listed<'a>(json: &'a Json, key: &str) -> &'a [Json] {
 
 fn has_tag_within(json: &Json, hidden: Hidden<'_>) -> bool {
     let entries = json.as_object().unwrap_or_default();
-    let mut inner = entries.iter().map(|(_, it)| it).chain(json.as_array().unwrap_or_default());
-    hidden.is_among(entries) || inner.any(|it| has_tag_within(it, hidden))
+    let mut inner =
+        entries.iter().map(|(_, value)| value).chain(json.as_array().unwrap_or_default());
+    hidden.is_among(entries) || inner.any(|value| has_tag_within(value, hidden))
 }
 
-/// The kinds of values that a schema object is about, and an empty one.
+/// Returns the kinds of values that a schema object is about, as bits, and the text of an empty
+/// value that it allows. Null is preferred.
 fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
     let types: Vec<_> = listed(json, "type").iter().filter_map(Json::as_str).collect();
     let kind = |name: &&str| match *name {
@@ -91,13 +96,17 @@ fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
         "null" => 0,
         _ => SCALAR,
     };
-    let mut kinds = types.iter().map(kind).fold(0, |all, one| all | one);
+    let mut kinds = types.iter().map(kind).fold(0, |kinds, kind| kinds | kind);
+
     let allowed = json.get("const").map_or(listed(json, "enum"), std::slice::from_ref);
-    if let Some(value) = allowed.iter().find(|it| **it == Json::Null).or(allowed.first()) {
+    if let Some(value) = allowed.iter().find(|value| **value == Json::Null).or(allowed.first()) {
         return (kinds | SCALAR, Some(value.print(Fractions::Spelled)));
     }
-    let implied = json.get("properties").map(|_| "object");
-    kinds |= implied.as_ref().map_or(0, kind);
+
+    let implied = json.get("properties").is_some().then_some("object");
+    if implied.is_some() {
+        kinds |= OBJECT;
+    }
     let chosen = types.iter().find(|name| **name == "null").or(types.first()).or(implied.as_ref());
     let empty = chosen.map(|name| match *name {
         "object" => "{}",
@@ -110,6 +119,9 @@ fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
     (kinds, empty.map(str::to_owned))
 }
 
+/// Whether a constraint of the schema object may refuse an empty text, 0, or an empty array or
+/// object. With `const` or `enum` the empty value is one of those listed, so the constraints do not
+/// count.
 fn refuses_empty(json: &Json) -> bool {
     let number = |key| json.get(key)?.as_number()?.as_f64();
     let minimums = ["minimum", "minLength", "minItems", "minProperties"];
@@ -139,7 +151,8 @@ impl<'a> Numbering<'a> {
 }
 
 impl Graph {
-    /// Adds the source with the index `version`.
+    /// Adds a node for each schema object of `source`, the version with the index `version`, and
+    /// for those that it uses in its references.
     pub(crate) fn add(
         &mut self,
         version: usize,
@@ -151,21 +164,26 @@ impl Graph {
         let references: Vec<_> = source
             .references
             .iter()
-            .map(|it| Ok((it.name, read(it.text)?)))
+            .map(|reference| Ok((reference.name, read(reference.text)?)))
             .collect::<Result<_, SchemaError>>()?;
-        let mut index = Index::new((&root, Draft::of(&root, Draft::Seven)), &references);
-        let documents =
-            references.iter().map(|(_, json)| json).zip(source.reference_subjects.iter().copied());
+        let mut index = Index::new((&root, Draft::detect(&root, Draft::Seven)), &references);
+
         let mut origins = Origins::default();
-        documents.for_each(|(json, subject)| origins.add(json, subject));
+        for ((_, json), subject) in references.iter().zip(&source.reference_subjects) {
+            origins.add(json, subject);
+        }
         let referenced = origins.named.len();
         origins.add(&root, source.subject);
+
         let base = self.nodes.len();
         let mut numbering = Numbering { base, ids: HashMap::new(), objects: Vec::new() };
         // Another version may refer to a definition that this one does not use.
-        for json in [&root].into_iter().chain(origins.named[referenced..].iter().map(|it| it.0)) {
+        for json in
+            [&root].into_iter().chain(origins.named[referenced..].iter().map(|(json, _)| *json))
+        {
             numbering.id(json);
         }
+        // Building a node numbers the objects that it uses, which then get their nodes in turn.
         while let Some(&json) = numbering.objects.get(self.nodes.len() - base) {
             let mut node =
                 Node { version, ..self.node(json, &mut numbering, &mut index, &origins) };
@@ -173,10 +191,11 @@ impl Graph {
                 || OPAQUE
                     .iter()
                     .filter_map(|key| json.get(key))
-                    .any(|it| has_tag_within(it, hidden));
+                    .any(|schema| has_tag_within(schema, hidden));
             self.bytes += size_of::<Node>() + 96 * (node.properties.len() + node.required.len());
             self.nodes.push(node);
         }
+
         for (json, name) in origins.named {
             if let Some(&id) = numbering.ids.get(&address(json)) {
                 self.namesakes.entry(name).or_default().push(id);
@@ -187,6 +206,8 @@ impl Graph {
         Ok(())
     }
 
+    /// Builds the node for one schema object. A `$ref` whose target is unknown makes it count as
+    /// tagged.
     fn node<'a>(
         &mut self,
         json: &'a Json,
@@ -196,6 +217,7 @@ impl Graph {
     ) -> Node {
         let (kinds, empty) = kinds_and_empty(json);
         let mut node = Node { kinds, empty, refuses_empty: refuses_empty(json), ..Node::default() };
+
         for uri in REF_KEYWORDS.into_iter().filter_map(|key| json.get(key)?.as_str()) {
             match index.find(json, uri) {
                 Some((target, _)) => {
@@ -212,13 +234,18 @@ impl Graph {
         }
         if json.get("$dynamicRef").or(json.get("$recursiveRef")).is_some() {
             node.is_tagged |= origins.dynamic.len() > DYNAMIC_MAX;
-            node.same_value
-                .extend(origins.dynamic.iter().take(DYNAMIC_MAX).map(|it| numbering.id(it)));
+            node.same_value.extend(
+                origins.dynamic.iter().take(DYNAMIC_MAX).map(|schema| numbering.id(schema)),
+            );
         }
+
         let dependent =
             entries(json, "dependentSchemas").iter().chain(entries(json, "dependencies"));
         let same = SAME_VALUE.into_iter().flat_map(|key| listed(json, key));
-        node.same_value.extend(same.chain(dependent.map(|(_, it)| it)).map(|it| numbering.id(it)));
+        node.same_value.extend(
+            same.chain(dependent.map(|(_, schema)| schema)).map(|schema| numbering.id(schema)),
+        );
+
         let items = ITEMS.into_iter().flat_map(|key| listed(json, key));
         node.items = items.map(|item| numbering.id(item)).collect();
         for (name, schema) in entries(json, "properties") {
@@ -228,8 +255,11 @@ impl Graph {
             node.patterns.push((self.patterns.add(pattern), numbering.id(schema)));
         }
         // `true` allows other properties, but does not describe them.
-        let mut described =
-            |key| json.get(key).filter(|it| it.as_object().is_some()).map(|it| numbering.id(it));
+        let mut described = |key| {
+            json.get(key)
+                .filter(|schema| schema.as_object().is_some())
+                .map(|schema| numbering.id(schema))
+        };
         node.additional = described("additionalProperties");
         node.unevaluated = described("unevaluatedProperties");
         let required = listed(json, "required").iter().filter_map(Json::as_str);
@@ -237,27 +267,31 @@ impl Graph {
         node
     }
 
-    /// Sets the paths with a hidden tag, after the last version, and finds the parts in all versions.
+    /// Completes the graph after the last version was added. Sets the `paths` with a hidden tag,
+    /// and finds the counterparts in all versions of each part that a `$ref` points at.
     pub(crate) fn finish(&mut self, paths: Paths, work: &mut Work) -> Result<(), SchemaError> {
         self.matchers = Arc::new(Matchers { paths, patterns: std::mem::take(&mut self.patterns) });
         let parts = std::mem::take(&mut self.parts);
         let mut has_grown = true;
         // The way to one part may lead through a `$ref` to another.
-        while std::mem::take(&mut has_grown) {
+        while has_grown {
+            has_grown = false;
             for (id, (definition, steps)) in &parts {
                 let (kin, is_tagged) = self.follow(*definition, steps, work)?;
                 let node = &mut self.nodes[*id];
-                let before = (node.kin.len(), node.is_tagged);
+                let kin_before = node.kin.len();
+                let was_tagged = node.is_tagged;
                 node.kin.extend(kin);
                 node.is_tagged |= is_tagged;
-                self.bytes += 16 * (node.kin.len() - before.0);
-                has_grown |= before != (node.kin.len(), node.is_tagged);
+                self.bytes += 16 * (node.kin.len() - kin_before);
+                has_grown |= node.kin.len() != kin_before || node.is_tagged != was_tagged;
             }
         }
         Ok(())
     }
 
-    /// The schemas at the end of a way in all versions, and whether anything on the way is hidden.
+    /// Follows `steps` from the definition `from` in all versions. Returns the schemas at the end,
+    /// and whether anything on the way is hidden.
     fn follow(
         &self,
         from: Id,
@@ -274,7 +308,7 @@ impl Graph {
                 Step::Items => set.iter().flat_map(|id| &self.nodes[*id].items).copied().collect(),
                 Step::Property(name) => {
                     is_tagged |= paths.advance(&mut path, format!(".{name}").as_bytes());
-                    self.of_property(&set, name, work)?
+                    self.property_schemas(&set, name, work)?
                 }
             };
             set = self.applying(starts, &(0..0), work)?;
@@ -283,28 +317,40 @@ impl Graph {
         Ok((set, is_tagged))
     }
 
-    /// The schemas that `set` has for a property.
-    fn of_property(&self, set: &Set, name: &str, work: &mut Work) -> Result<Vec<Id>, SchemaError> {
-        let mut found = Vec::<Id>::new();
+    /// Returns the schemas that the members of `set` have for the property `name`.
+    fn property_schemas(
+        &self,
+        set: &Set,
+        name: &str,
+        work: &mut Work,
+    ) -> Result<Vec<Id>, SchemaError> {
+        let mut schemas = Vec::<Id>::new();
         let nodes = set.iter().map(|id| &self.nodes[*id]);
         for node in nodes.clone() {
             work.spend(2)?;
-            let before = found.len();
-            found.extend(node.properties.get(name));
+            let before = schemas.len();
+            schemas.extend(node.properties.get(name));
             for (pattern, id) in &node.patterns {
                 let finds =
                     self.matchers.patterns.finds(*pattern, name, |steps| work.spend(steps).is_ok());
-                found.extend(finds.map_err(SchemaError::invalid)?.then_some(*id));
+                if finds.map_err(SchemaError::invalid)? {
+                    schemas.push(*id);
+                }
             }
-            if found.len() == before {
-                found.extend(node.additional);
+            if schemas.len() == before {
+                schemas.extend(node.additional);
             }
         }
-        let evaluating: Set = found.iter().map(|id| self.nodes[*id].version).collect();
-        found.extend(
-            nodes.filter_map(|it| it.unevaluated.filter(|_| !evaluating.contains(&it.version))),
+
+        // `unevaluatedProperties` applies only in versions in which no other keyword covers the
+        // name.
+        let evaluating: Set = schemas.iter().map(|id| self.nodes[*id].version).collect();
+        schemas.extend(
+            nodes
+                .filter(|node| !evaluating.contains(&node.version))
+                .filter_map(|node| node.unevaluated),
         );
-        Ok(found)
+        Ok(schemas)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -337,28 +383,32 @@ impl Graph {
         set.iter().any(|id| self.nodes[*id].is_tagged)
     }
 
-    /// All schemas that may apply to a value if those in `left` do. A namesake in the version `own` does not.
+    /// Returns all schemas that may apply to a value if those in `to_visit` do: their branches and
+    /// `$ref` targets, and their counterparts in other versions. Counterparts among the nodes
+    /// `own`, those of the record's version, are left out.
     fn applying(
         &self,
-        mut left: Vec<Id>,
+        mut to_visit: Vec<Id>,
         own: &Range<Id>,
         work: &mut Work,
     ) -> Result<Set, SchemaError> {
         let mut set = Set::new();
         let mut names = BTreeSet::new();
-        while let Some(id) = left.pop() {
+        while let Some(id) = to_visit.pop() {
             work.spend(8)?;
             if set.insert(id) {
-                left.extend(&self.nodes[id].same_value);
+                to_visit.extend(&self.nodes[id].same_value);
                 let new = self.nodes[id].names.iter().filter(|name| names.insert(**name));
                 let namesakes =
                     new.flat_map(|name| &self.namesakes[name]).chain(&self.nodes[id].kin);
-                left.extend(namesakes.filter(|id| !own.contains(*id)));
+                to_visit.extend(namesakes.filter(|id| !own.contains(*id)));
             }
         }
         Ok(set)
     }
 
+    /// Compiles the plan for the records of `version`. `without` has, for each tag with pseudonyms,
+    /// the graph of all other hidden tags.
     pub(crate) fn plan(
         &self,
         version: usize,
@@ -372,11 +422,13 @@ impl Graph {
             .cloned()
             .ok_or_else(|| SchemaError::invalid("the schema cannot be read"))?;
         let root = own.start;
+
         let mut compiler =
             Compiler { graph: self, own, work, without, states: Numbered::new(Vec::new()) };
         // The first state describes nothing.
         compiler.state_of(Vec::new(), Approval::All)?;
         let root = compiler.state_of(vec![root], approval.clone())?;
+
         let mut states = Vec::new();
         let mut bytes = 0;
         while let Some((set, approval)) = compiler.states.values.get(states.len()).cloned() {
@@ -384,6 +436,7 @@ impl Graph {
             bytes += size_of::<State>() + state.blank.len() + 96 * state.properties.len();
             states.push(state);
         }
+
         let has_tags = states.iter().any(|state| state.is_hidden || !state.hiding.is_empty());
         let without = without.iter().map(|graph| graph.matchers.clone()).collect();
         Ok(JsonPlan { states, without, root, has_tags, matchers: self.matchers.clone(), bytes })
@@ -392,6 +445,7 @@ impl Graph {
 
 struct Compiler<'a> {
     graph: &'a Graph,
+    /// The nodes of the version that the plan is for.
     own: Range<Id>,
     work: &'a mut Work,
     without: &'a [&'a Graph],
@@ -399,6 +453,7 @@ struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
+    /// Returns the index of the state for the schemas `starts`. A new state is compiled later.
     fn state_of(&mut self, starts: Vec<Id>, approval: Approval) -> Result<usize, SchemaError> {
         self.work.spend(64 + approval.cost())?;
         let set = Arc::new(self.graph.applying(starts, &self.own, self.work)?);
@@ -414,14 +469,17 @@ impl<'a> Compiler<'a> {
         ids.iter().any(|id| self.own.contains(id))
     }
 
+    /// Compiles the state for a value to which the schemas in `set` apply.
     fn state(&mut self, set: &Set, approval: &Approval) -> Result<State, SchemaError> {
         let graph = self.graph;
         let own = self.own_nodes(set);
-        let kinds = own.iter().fold(0, |all, node| all | node.kinds);
+        let kinds = own.iter().fold(0, |kinds, node| kinds | node.kinds);
         let kinds = if kinds == 0 { SCALAR | ARRAY | OBJECT } else { kinds };
+        // With a list of approved fields, a scalar may be shown only if it is listed itself.
         let kinds = if approval.is_listed() { kinds } else { kinds & !SCALAR };
         let is_hidden = graph.is_tagged(set) || approval.is_empty() || kinds == 0;
         let mut state = State { kinds, is_hidden, ..State::default() };
+
         if approval.is_listed() && kinds == SCALAR {
             state
                 .pseudonyms
@@ -434,13 +492,17 @@ impl<'a> Compiler<'a> {
         if state.is_hidden {
             return Ok(state);
         }
+
         let nodes = || set.iter().map(|id| (*id, &graph.nodes[*id]));
-        state.items = self
-            .state_of(nodes().flat_map(|(_, it)| &it.items).copied().collect(), approval.clone())?;
+        state.items = self.state_of(
+            nodes().flat_map(|(_, node)| &node.items).copied().collect(),
+            approval.clone(),
+        )?;
+
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
         let names = nodes().flat_map(|(_, node)| node.properties.keys());
         for name in names.chain(required.iter().copied()).collect::<BTreeSet<_>>() {
-            let starts = graph.of_property(set, name, self.work)?;
+            let starts = graph.property_schemas(set, name, self.work)?;
             let is_required = required.contains(name);
             let is_named = is_required || self.has_own(&starts);
             let state_id =
@@ -449,13 +511,24 @@ impl<'a> Compiler<'a> {
             state.properties.push(Property { name, state: state_id, is_required });
         }
         state.properties.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
-        if *approval != Approval::All {
-            return Ok(state);
+
+        // Other properties are never on a list of approved fields.
+        if *approval == Approval::All {
+            self.add_other_properties(set, &mut state)?;
         }
-        // All other properties share one state. A pattern with a hidden tag counts only for the names that it finds.
-        let mut rest: Vec<_> =
-            nodes().flat_map(|(_, it)| it.additional.into_iter().chain(it.unevaluated)).collect();
+        Ok(state)
+    }
+
+    /// Sets the rules in `state` for the properties that no schema in `set` names. They all share
+    /// one state. A pattern with a hidden tag counts only for the names that it matches.
+    fn add_other_properties(&mut self, set: &Set, state: &mut State) -> Result<(), SchemaError> {
+        let graph = self.graph;
+        let nodes = || set.iter().map(|id| (*id, &graph.nodes[*id]));
+        let mut rest: Vec<_> = nodes()
+            .flat_map(|(_, node)| node.additional.into_iter().chain(node.unevaluated))
+            .collect();
         state.names_all = self.has_own(&rest);
+
         for (owner, node) in nodes() {
             for &(pattern, id) in &node.patterns {
                 if graph.is_tagged(&graph.applying(vec![id], &self.own, self.work)?) {
@@ -463,13 +536,16 @@ impl<'a> Compiler<'a> {
                     continue;
                 }
                 rest.push(id);
-                state.naming.extend(self.own.contains(&owner).then_some(pattern));
+                if self.own.contains(&owner) {
+                    state.naming.push(pattern);
+                }
             }
         }
+
         state.hiding.sort_unstable();
         state.hiding.dedup();
         state.rest = self.state_of(rest, Approval::All)?;
-        Ok(state)
+        Ok(())
     }
 
     /// Appends an empty value: null if that is allowed, and for an object its required properties. Returns whether the
@@ -489,14 +565,17 @@ impl<'a> Compiler<'a> {
             out.extend(empty.as_bytes());
             return Ok(is_valid);
         }
+
         out.push(b'{');
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
-        for (at, name) in required.into_iter().enumerate() {
+        for (index, name) in required.into_iter().enumerate() {
             self.work.spend(4 * name.len())?;
-            out.extend((at > 0).then_some(b','));
+            if index > 0 {
+                out.push(b',');
+            }
             out.extend(Json::text(name).print(Fractions::Spelled).as_bytes());
             out.push(b':');
-            let starts = self.graph.of_property(set, name, self.work)?;
+            let starts = self.graph.property_schemas(set, name, self.work)?;
             let inner = self.graph.applying(starts, &self.own, self.work)?;
             is_valid &= self.put_empty(&inner, depth + 1, out)?;
         }

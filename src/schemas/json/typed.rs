@@ -27,30 +27,33 @@ impl JsonSchema {
         self.shape_of(self.root, &mut Walk::new(has_meanings))
     }
 
+    /// Returns the shape of the column for the node `id`.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
         let is_text = |key: &String| key.starts_with('"') || key == "null";
-        let meaning = self.nodes[self.follow(id)].meaning.filter(|_| walk.has_meanings);
-        // It is a number or base64, and a double would lose digits.
+        let meaning = if walk.has_meanings { self.nodes[self.follow(id)].meaning } else { None };
+        // A decimal is a number or base64, and a double would lose digits.
         if let Some(decimal @ Meaning::Decimal(Some(_))) = meaning {
             return Ok(Shape::Meant(decimal, Shape::Json.into()));
         }
+
         let stored = walk.enter(self.follow(id), |walk| match self.kind(id) {
             Kind::Typed(typed) => self.typed_shape(typed, walk),
             Kind::Enum(keys) if keys.iter().all(is_text) => Ok(Shape::Scalar(Scalar::String)),
             Kind::Const(key) if is_text(key) => Ok(Shape::Scalar(Scalar::String)),
             Kind::Combined(criterion, branches) => {
-                let filled = branches.iter().filter(|branch| {
+                let non_null = branches.iter().filter(|branch| {
                     !matches!(self.kind(branch.id), Kind::Typed(Typed { rules: Rules::Null, .. }))
                 });
-                let shapes = filled.map(|branch| self.shape_of(branch.id, walk));
+                let shapes = non_null.map(|branch| self.shape_of(branch.id, walk));
                 Ok(combined(*criterion, shapes.collect::<Result<_, _>>()?))
             }
             _ => Ok(Shape::Json),
         })?;
+
         // A format says nothing of the unit of a number.
         let has_no_unit =
             meaning == Some(Meaning::Instant(1)) && stored != Shape::Scalar(Scalar::String);
-        Ok(walk.meant(meaning.filter(|_| !has_no_unit), stored))
+        Ok(walk.meant(if has_no_unit { None } else { meaning }, stored))
     }
 
     fn typed_shape(&self, typed: &Typed, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
@@ -62,9 +65,9 @@ impl JsonSchema {
             Rules::String { .. } => Shape::Scalar(Scalar::String),
             Rules::Number { is_integer: true, .. } => Shape::Scalar(Scalar::Long),
             Rules::Number { .. } => Shape::Scalar(Scalar::Double),
-            Rules::Array(array) => match array.items.filter(|_| array.tuple.is_none()) {
-                Some(id) => Shape::List(self.shape_of(id, walk)?.into()),
-                None => Shape::Json,
+            Rules::Array(array) => match array.items {
+                Some(id) if array.tuple.is_none() => Shape::List(self.shape_of(id, walk)?.into()),
+                _ => Shape::Json,
             },
         })
     }
@@ -88,28 +91,32 @@ impl JsonSchema {
     }
 }
 
+/// Returns the shape for the branches of `allOf`, `anyOf` or `oneOf`: their common shape, or for an
+/// `allOf` of structs their merged members, or else JSON.
 fn combined(criterion: Criterion, mut shapes: Vec<Shape>) -> Shape {
     shapes.retain(|shape| criterion != Criterion::All || *shape != Shape::Json);
     shapes.dedup();
     if shapes.len() == 1 {
         return shapes.remove(0);
     }
-    let mut all = BTreeMap::new();
+
+    let mut merged = BTreeMap::new();
     for shape in shapes {
         let (Criterion::All, Shape::Struct(members)) = (criterion, shape) else {
             return Shape::Json;
         };
         for member in members {
-            all.entry((is_other(&member), member.name.clone())).or_insert(member);
+            merged.entry((is_other(&member), member.name.clone())).or_insert(member);
         }
     }
-    Shape::Struct(all.into_values().collect())
+    Shape::Struct(merged.into_values().collect())
 }
 
 pub(crate) fn cell(shape: &Shape, payload: &[u8]) -> Result<Cell<'static>, SchemaError> {
     Ok(convert(shape, read_payload(payload)?, &mut Budget::for_payload(payload.len()))?)
 }
 
+/// Converts a JSON value to a cell of the given `shape`. Null fits every shape.
 fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'static>, Mismatch> {
     let wrong = || Mismatch::new("the value has another type than in the schema, or is too large");
     Ok(match (shape, json) {
@@ -123,9 +130,9 @@ fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'stati
             let with_point = || Decimal::parse(&text)?.unscaled(0)?.try_into().ok();
             Cell::Long(text.parse().ok().or_else(with_point).ok_or_else(wrong)?)
         }
-        (Shape::Scalar(Scalar::Double), Json::Number(text)) => {
-            Cell::Double(text.parse().ok().filter(|it: &f64| it.is_finite()).ok_or_else(wrong)?)
-        }
+        (Shape::Scalar(Scalar::Double), Json::Number(text)) => Cell::Double(
+            text.parse().ok().filter(|number: &f64| number.is_finite()).ok_or_else(wrong)?,
+        ),
         (Shape::List(element), Json::Array(items)) => {
             let items = items.into_iter().map(|item| convert(element, item, budget));
             Cell::Items(items.collect::<Result<_, _>>()?)
@@ -142,6 +149,8 @@ fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'stati
     })
 }
 
+/// Converts an object to the cell of a struct. Undeclared properties go into its last member if
+/// that is for them, and are an error otherwise.
 fn object(
     members: &[Member],
     entries: Vec<(String, Json)>,
@@ -150,18 +159,20 @@ fn object(
     budget.spend(size_of::<Cell<'_>>() * members.len())?;
     let is_open = members.last().is_some_and(is_other);
     let declared = &members[..members.len() - usize::from(is_open)];
+
     let mut items = vec![Cell::Null; members.len()];
     let mut others = Vec::new();
     for (name, value) in entries {
         match declared.binary_search_by(|member| member.name.cmp(&name)) {
-            Ok(at) => {
-                let cell = convert(&declared[at].shape, value, budget);
-                items[at] = cell.map_err(|error| error.within(&name))?;
+            Ok(index) => {
+                let cell = convert(&declared[index].shape, value, budget);
+                items[index] = cell.map_err(|error| error.within(&name))?;
             }
             Err(_) if is_open => others.push((name, value)),
             Err(_) => return Err(Mismatch::new("the schema has no such property").within(&name)),
         }
     }
+
     if !others.is_empty() {
         items[declared.len()] = convert(&Shape::Json, Json::Object(others), budget)?;
     }

@@ -52,7 +52,8 @@ fn passed(result: Checked) -> Result<bool, Mismatch> {
 }
 
 fn check_limits(limits: &[Limit], measure: Measure, number: &Number) -> Checked {
-    for Limit { bound, value, is_exclusive } in limits.iter().filter(|l| l.bound.measure == measure)
+    for Limit { bound, value, is_exclusive } in
+        limits.iter().filter(|limit| limit.bound.measure == measure)
     {
         let order = compare_numbers(number, value);
         let is_beyond = order == bound.beyond() || (*is_exclusive && order == Ordering::Equal);
@@ -70,6 +71,7 @@ impl Validator<'_> {
         Ok(())
     }
 
+    /// Validates `value` against the node `id`.
     fn check(&mut self, id: Id, value: &Value) -> Checked {
         self.spend(1)?;
         if self.depth == DEPTH_MAX {
@@ -77,17 +79,20 @@ impl Validator<'_> {
                 "the value is nested too deeply, or the schema's $refs form a cycle",
             ));
         }
+
         let node = &self.schema.nodes[id];
         let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
         let start = self.evaluated.len();
-        self.depth = self.depth + 1;
-        self.watchers = self.watchers + usize::from(watches);
+
+        self.depth += 1;
+        self.watchers += usize::from(watches);
         let mut result = self.kind(&node.kind, value);
         if watches && result.is_ok() {
             result = self.unevaluated(node, value, start);
         }
-        self.depth = self.depth - 1;
-        self.watchers = self.watchers - usize::from(watches);
+        self.depth -= 1;
+        self.watchers -= usize::from(watches);
+
         if result.is_err() {
             self.evaluated.truncate(start);
         }
@@ -116,6 +121,7 @@ impl Validator<'_> {
         Ok(())
     }
 
+    /// Validates `value` against the keywords of one node, except for the `unevaluated…` ones.
     fn kind(&mut self, kind: &Kind, value: &Value) -> Checked {
         match kind {
             Kind::Ref(id) => self.check(*id, value),
@@ -166,6 +172,8 @@ impl Validator<'_> {
         Ok(key)
     }
 
+    /// Validates `allOf`, `anyOf` or `oneOf`. An `anyOf` stops at its first match, unless an
+    /// `unevaluated…` keyword needs to know all that its branches accept.
     fn combined(&mut self, criterion: Criterion, branches: &[Branch], value: &Value) -> Checked {
         let mut matches = 0;
         let mut deepest = None::<Mismatch>;
@@ -181,6 +189,7 @@ impl Validator<'_> {
                 Err(_) => {}
             }
         }
+
         match (criterion, matches) {
             (Criterion::All, _) | (Criterion::Any, 1..) | (Criterion::One, 1) => Ok(()),
             (_, 0) => Err(deepest.unwrap_or_else(|| {
@@ -190,6 +199,7 @@ impl Validator<'_> {
         }
     }
 
+    /// Validates a scalar. A value of another type passes, unless `type` demands this type.
     fn scalar(&mut self, typed: &Typed, value: &Value) -> Checked {
         let expected = match (&typed.rules, value) {
             (Rules::Null, Value::Null) | (Rules::Boolean, Value::Bool(_)) => return Ok(()),
@@ -230,6 +240,7 @@ impl Validator<'_> {
             .map_err(Mismatch::fatal)
     }
 
+    /// Validates a property, or without a `name` an item, that has no schema of its own.
     fn additional(
         &mut self,
         rule: Additional,
@@ -270,6 +281,7 @@ impl Validator<'_> {
         self.whole_array(array, limits, items)
     }
 
+    /// Validates `contains` and `uniqueItems`.
     fn whole_array(&mut self, array: &Array, limits: &[Limit], items: &[Value]) -> Checked {
         if let Some(id) = array.contains {
             let mut count = 0_usize;
@@ -280,15 +292,20 @@ impl Validator<'_> {
             let has_limits = limits.iter().any(|limit| limit.bound.measure == Measure::Contained);
             demand(count > 0 || has_limits, || "no item matches \"contains\"".to_owned())?;
         }
-        let mut keys = HashSet::new();
-        for (position, item) in items.iter().enumerate().take_while(|_| array.is_unique) {
-            demand(keys.insert(self.key(item)?), || {
-                format!("item {position} repeats an earlier one")
-            })?;
+
+        if array.is_unique {
+            let mut keys = HashSet::new();
+            for (position, item) in items.iter().enumerate() {
+                demand(keys.insert(self.key(item)?), || {
+                    format!("item {position} repeats an earlier one")
+                })?;
+            }
         }
         Ok(())
     }
 
+    /// Validates each property of an object by its own schema and by all patterns that match its
+    /// name, or else as an additional property.
     fn object(
         &mut self,
         object: &Object,
@@ -333,6 +350,8 @@ impl Validator<'_> {
         Ok(())
     }
 
+    /// Validates the members of `value` that no other keyword has accepted. The accepted positions
+    /// are in `self.evaluated` from `start` on.
     fn unevaluated(&mut self, node: &Node, value: &Value, start: usize) -> Checked {
         self.spend(self.evaluated.len() - start)?;
         let evaluated: HashSet<usize> = self.evaluated[start..].iter().copied().collect();

@@ -8,7 +8,7 @@ pub enum Approval {
     /// Everything, also the fields of later versions.
     #[default]
     All,
-    /// The rests of the listed paths that lead through this place. An empty one ends here.
+    /// The remainders of the listed paths that lead through this place. An empty one ends here.
     Paths(BTreeSet<String>),
 }
 
@@ -16,12 +16,12 @@ impl Approval {
     /// The approval of the field `name` of the data at this place.
     pub fn of(&self, name: &str) -> Self {
         let Self::Paths(paths) = self else { return Self::All };
-        let rests = paths.iter().filter_map(|path| match path.strip_prefix(name)? {
+        let remainders = paths.iter().filter_map(|path| match path.strip_prefix(name)? {
             "" if !name.is_empty() => Some(""),
             rest => rest.strip_prefix('.'),
         });
-        let rests = BTreeSet::from_iter(rests.map(str::to_owned));
-        if rests.contains("*") { Self::All } else { Self::Paths(rests) }
+        let remainders = BTreeSet::from_iter(remainders.map(str::to_owned));
+        if remainders.contains("*") { Self::All } else { Self::Paths(remainders) }
     }
 
     /// Whether this place itself is listed, so that a text or a number here is shown.

@@ -43,23 +43,25 @@ pub(crate) struct Field {
 impl Outline {
     /// The fields that a value can have. A reference may define types that are not used.
     pub(super) fn reachable(&self) -> Vec<(Place, &Record, &Field)> {
-        let mut left = Vec::from_iter(self.0.len().checked_sub(1));
+        let mut to_visit = Vec::from_iter(self.0.len().checked_sub(1));
         let mut seen = HashSet::new();
-        let mut found = Vec::new();
-        while let Some(owner) = left.pop() {
+        let mut fields = Vec::new();
+        while let Some(owner) = to_visit.pop() {
             for (index, field) in self.0[owner].fields.iter().enumerate() {
-                left.extend(field.holds.iter().filter(|held| seen.insert(**held)));
-                found.push(((owner, index), &self.0[owner], field));
+                to_visit.extend(field.holds.iter().filter(|held| seen.insert(**held)));
+                fields.push(((owner, index), &self.0[owner], field));
             }
         }
-        found
+        fields
     }
 
     /// The approximate memory.
     pub(super) fn bytes(&self) -> usize {
-        let of = |names: &[String]| 128 + names.iter().map(|name| 32 + name.len()).sum::<usize>();
-        let fields = self.0.iter().flat_map(|record| &record.fields).map(|field| of(&field.names));
-        fields.chain(self.0.iter().map(|record| of(&record.names))).sum()
+        let bytes_for =
+            |names: &[String]| 128 + names.iter().map(|name| 32 + name.len()).sum::<usize>();
+        let fields =
+            self.0.iter().flat_map(|record| &record.fields).map(|field| bytes_for(&field.names));
+        fields.chain(self.0.iter().map(|record| bytes_for(&record.names))).sum()
     }
 }
 
@@ -81,7 +83,7 @@ enum Key<'a> {
     Number(i32),
 }
 
-/// Disjoint sets, as the parent of each member.
+/// Disjoint sets (union-find), as the parent of each member.
 #[derive(Default)]
 struct Sets(Vec<usize>);
 
@@ -111,6 +113,7 @@ struct Lineage<'a> {
     members: Vec<BTreeMap<Key<'a>, usize>>,
     /// For each set of fields, the records that it holds.
     holds: Vec<Vec<usize>>,
+    /// The pairs that were found to be the same, and are not joined yet.
     same_records: Vec<(usize, usize)>,
     same_fields: Vec<(usize, usize)>,
 }
@@ -128,6 +131,7 @@ impl<'a> Lineage<'a> {
                 self.same_fields.extend(members.insert(key, id).map(|other| (id, other)));
             }
         }
+
         self.members.push(members);
         let name = record.names.first().map_or("", |name| simple_name(name));
         self.simple_names.push((record.is_leaf, name));
@@ -147,6 +151,8 @@ impl<'a> Lineage<'a> {
         }
     }
 
+    /// Joins the sets of two records. Their fields with the same name or number are then the same
+    /// too.
     fn join_records(&mut self, a: usize, b: usize) {
         let mut pair = [self.records.find(a), self.records.find(b)];
         pair.sort_by_key(|id| self.members[*id].len());
@@ -160,6 +166,7 @@ impl<'a> Lineage<'a> {
         }
     }
 
+    /// Joins the sets of two fields, and finds which of the types that they hold are the same.
     fn join_fields(&mut self, a: usize, b: usize, work: &mut Work) -> Result<(), SchemaError> {
         let a = self.fields.find(a);
         let b = self.fields.find(b);
@@ -167,23 +174,29 @@ impl<'a> Lineage<'a> {
             return Ok(());
         }
         self.fields.0[a] = b;
+
         work.spend(8 * (self.holds[a].len() + self.holds[b].len()))?;
         let [first, second] = [a, b].map(|field| {
             let held = take(&mut self.holds[field]).into_iter();
             held.map(|record| self.records.find(record)).collect::<BTreeSet<_>>()
         });
         self.holds[b] = first.union(&second).copied().collect();
+
         // The types that only one side has were renamed, or moved to another namespace.
         let mut by_name: BTreeMap<_, [Vec<usize>; 2]> = BTreeMap::new();
         for record in first.symmetric_difference(&second) {
             let sides = by_name.entry(self.simple_names[*record]).or_default();
             sides[usize::from(second.contains(record))].push(*record);
         }
+
+        // Pair those with the same simple name. The remaining records of both sides are all taken
+        // for the same, and so are the remaining leaves.
         let mut renamed: [[Vec<usize>; 2]; 2] = Default::default();
         for ((is_leaf, _), sides) in by_name {
             if !self.pair(&sides) {
-                let alike = renamed[usize::from(is_leaf)].iter_mut();
-                alike.zip(sides).for_each(|(all, side)| all.extend(side));
+                for (unpaired, side) in renamed[usize::from(is_leaf)].iter_mut().zip(sides) {
+                    unpaired.extend(side);
+                }
             }
         }
         for sides in &renamed {
@@ -192,10 +205,14 @@ impl<'a> Lineage<'a> {
         Ok(())
     }
 
-    /// Takes all these records for the same, if both sides have some.
-    fn pair(&mut self, [first, second]: &[Vec<usize>; 2]) -> bool {
-        let Some(one) = first.first().filter(|_| !second.is_empty()) else { return false };
-        self.same_records.extend(first.iter().chain(second).map(|other| (*one, *other)));
+    /// Takes all records of both sides for the same, if neither side is empty. Returns whether it
+    /// did.
+    fn pair(&mut self, sides: &[Vec<usize>; 2]) -> bool {
+        let [first, second] = sides;
+        if first.is_empty() || second.is_empty() {
+            return false;
+        }
+        self.same_records.extend(first.iter().chain(second).map(|other| (first[0], *other)));
         true
     }
 }
@@ -207,7 +224,11 @@ pub(super) fn is_named(
     field: &Field,
     work: &mut Work,
 ) -> Result<bool, SchemaError> {
-    for owner in record.names.iter().filter(|_| paths.words() > 0) {
+    if paths.words() == 0 {
+        return Ok(false);
+    }
+
+    for owner in &record.names {
         for name in &field.names {
             let full = format!("{owner}.{name}");
             work.spend(8 + full.len() * paths.words() / 16)?;
@@ -220,13 +241,13 @@ pub(super) fn is_named(
     Ok(false)
 }
 
-/// Finds the hidden fields. `subjects` has the format and the subject of each outline.
-pub(super) fn trace(
-    outlines: &[Outline],
+/// Numbers the records and the fields of all outlines in their order, and joins those that are the
+/// same. `subjects` has the format and the subject of each outline.
+fn join_versions<'a>(
+    outlines: &'a [Outline],
     subjects: &[(Format, &str)],
-    paths: &Paths,
     work: &mut Work,
-) -> Result<Traced, SchemaError> {
+) -> Result<Lineage<'a>, SchemaError> {
     let mut lineage = Lineage::default();
     let mut by_name = HashMap::new();
     let mut by_subject = HashMap::new();
@@ -241,24 +262,48 @@ pub(super) fn trace(
             }
             last = Some(id);
         }
+
+        // The last record holds the whole value, which is the same in all versions of a subject.
         let other = last.and_then(|id| by_subject.insert(subject, id));
         lineage.same_records.extend(last.zip(other));
+
         // One version at a time, so that each is compared with all before it.
         lineage.settle(work)?;
     }
+    Ok(lineage)
+}
+
+/// Finds the hidden fields of each outline: those that any version tags, by a tag on the field, on
+/// its record or on a leaf type that it holds, or by one of `paths`. `subjects` has the format and
+/// the subject of each outline.
+pub(super) fn trace(
+    outlines: &[Outline],
+    subjects: &[(Format, &str)],
+    paths: &Paths,
+    work: &mut Work,
+) -> Result<Traced, SchemaError> {
+    let mut lineage = join_versions(outlines, subjects, work)?;
+
     let mut classes = Vec::new();
     let mut tagged_types = HashSet::new();
     let mut ids = 0..;
     for outline in outlines {
-        let own: Vec<_> =
+        let outline_classes: Vec<_> =
             ids.by_ref().take(outline.0.len()).map(|id| lineage.records.find(id)).collect();
-        tagged_types.extend(outline.0.iter().zip(&own).filter(|it| it.0.is_tagged).map(|it| *it.1));
-        classes.push(own);
+        for (record, class) in outline.0.iter().zip(&outline_classes) {
+            if record.is_tagged {
+                tagged_types.insert(*class);
+            }
+        }
+        classes.push(outline_classes);
     }
+
+    // Fields are visited in the order in which they were numbered, so `places.len()` is a field's
+    // number.
     let mut tagged = HashSet::new();
     let mut places = Vec::new();
     for (version, outline) in outlines.iter().enumerate() {
-        let is_tagged = |at: usize| tagged_types.contains(&classes[version][at]);
+        let is_tagged = |record: usize| tagged_types.contains(&classes[version][record]);
         for (owner, record) in outline.0.iter().enumerate() {
             for (index, field) in record.fields.iter().enumerate() {
                 let set = lineage.fields.find(places.len());
@@ -273,6 +318,7 @@ pub(super) fn trace(
             }
         }
     }
+
     let mut hidden = vec![HashSet::new(); outlines.len()];
     for (_, version, place) in places.into_iter().filter(|(set, ..)| tagged.contains(set)) {
         hidden[version].insert(place);

@@ -30,17 +30,20 @@ impl Tagging {
         let outline = &self.outlines[index];
         let mut listing = Listing::default();
         let mut work = Work::new();
-        let name = |&(owner, at): &Place| {
+        let name = |&(owner, field): &Place| {
             let record = &outline.0[owner];
-            let names = record.names.first().zip(record.fields[at].names.first());
+            let names = record.names.first().zip(record.fields[field].names.first());
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
+
+        // Avro and Protobuf have an outline. After this step `fields` has only its hidden fields.
         let mut fields = outline.reachable();
         let clear = fields
             .extract_if(.., |(place, ..)| !self.traced.places[index].contains(place))
             .filter(|(_, record, field)| !record.names.is_empty() && !field.names.is_empty());
         listing.clear.extend(clear.map(|(place, ..)| name(&place)));
         listing.tagged.extend(fields.iter().map(|(place, ..)| name(place)));
+
         let parts = self.paths.iter().flat_map(|(_, path)| path.split('.'));
         let guesses = parts.filter(|part| !part.is_empty() && !part.contains(['$', '*'])).collect();
         match &plan.0 {
@@ -48,6 +51,8 @@ impl Tagging {
             Compiled::Protobuf(plan) => listing.ambiguous.extend(plan.ambiguous.iter().map(name)),
             Compiled::Json(plan) => listing = plan.list(None, &guesses, &mut work)?,
         }
+
+        // A path is used if it matches a hidden field on its own.
         for (subject, path) in &self.paths {
             let mut is_used = false;
             let typed = Paths::new(&[path.trim_start_matches('.').to_owned()].into())?;
@@ -58,7 +63,9 @@ impl Tagging {
             for (_, record, field) in &fields {
                 is_used = is_used || is_named(&typed, record, field, &mut work)?;
             }
-            listing.used_paths.extend(is_used.then(|| path.clone()));
+            if is_used {
+                listing.used_paths.insert(path.clone());
+            }
         }
         Ok(listing)
     }

@@ -65,18 +65,18 @@ impl Source<'_> {
 pub struct Hidden<'a>(pub &'a [String]);
 
 impl Hidden<'_> {
-    /// Whether `tag` is one of them.
+    /// Whether `tag` is one of the hidden tags.
     pub fn has(self, tag: &str) -> bool {
         self.0.iter().any(|hidden| hidden.eq_ignore_ascii_case(tag.trim()))
     }
 
-    /// Whether a text that cannot be parsed may have one of them.
+    /// Whether a text that cannot be parsed may have a hidden tag.
     pub fn may_be_in(self, text: &str) -> bool {
         let text = text.to_ascii_lowercase();
         self.0.iter().any(|hidden| text.contains(&hidden.to_ascii_lowercase()))
     }
 
-    /// Whether the attributes of an Avro or a JSON schema have one of them.
+    /// Whether the attributes of an Avro or a JSON schema have a hidden tag.
     pub(crate) fn is_among(self, attributes: &[(String, Json)]) -> bool {
         let lists = attributes.iter().filter(|(name, _)| name == "confluent:tags");
         let tags =
@@ -85,7 +85,7 @@ impl Hidden<'_> {
     }
 }
 
-/// The steps that may still be taken.
+/// The work budget, as the number of steps that may still be taken.
 pub(crate) struct Work(usize);
 
 impl Work {
@@ -111,7 +111,7 @@ pub struct Tagging {
     outlines: Vec<Outline>,
     traced: Traced,
     catalog: Catalog,
-    /// The versions of Protobuf, and whether each is of the records' own subjects.
+    /// The index of each Protobuf version, and whether it is of the records' own subjects.
     files: Vec<(usize, bool)>,
     paths: BTreeSet<(String, String)>,
     graph: Graph,
@@ -135,11 +135,13 @@ impl Tagging {
         let mut graph = Graph::default();
         let mut bytes = 0;
         for source in sources {
-            bytes += source.references.iter().map(|it| it.text.len()).sum::<usize>();
+            bytes += source.references.iter().map(|reference| reference.text.len()).sum::<usize>();
             bytes += source.text.len();
             if bytes > TEXTS_BYTES_MAX {
                 return Err(too_large());
             }
+
+            // A version that cannot be parsed is left out, unless its text may have a hidden tag.
             let outline = source.parse().and_then(|parsed| match parsed {
                 Parsed::Avro(schema) => Ok(schema.outline(hidden)),
                 Parsed::Protobuf(schema) => Ok(schema.outline(hidden)),
@@ -152,35 +154,41 @@ impl Tagging {
                 outline => outline.unwrap_or_default(),
             });
         }
+
+        // Avro and Protobuf are traced by their types, and JSON by the paths in `json_paths`.
         let mut work = Work::new();
-        let subjects: Vec<_> = sources.iter().map(|it| (it.format, it.subject)).collect();
-        let mut typed =
+        let subjects: Vec<_> =
+            sources.iter().map(|source| (source.format, source.subject)).collect();
+        let mut type_paths =
             paths.iter().map(|(_, path)| path.trim_start_matches('.').to_owned()).collect();
-        let mut traced = lineage::trace(&outlines, &subjects, &Paths::new(&typed)?, &mut work)?;
-        let mut by_name = BTreeSet::new();
+        let mut traced =
+            lineage::trace(&outlines, &subjects, &Paths::new(&type_paths)?, &mut work)?;
+
+        let mut json_paths = BTreeSet::new();
         // Between two formats only the name of a field tells that it is the same.
         if sources.iter().any(|source| source.format != sources[0].format) {
             let names = outlines.iter().zip(&traced.places).flat_map(|(outline, places)| {
-                places.iter().flat_map(|(owner, at)| &outline.0[*owner].fields[*at].names)
+                places.iter().flat_map(|(owner, index)| &outline.0[*owner].fields[*index].names)
             });
             let last_parts = paths.iter().filter_map(|(_, path)| path.rsplit('.').next());
             let names =
                 names.map(String::as_str).chain(last_parts).chain(graph.tagged_names(&mut work)?);
-            by_name.extend(names.map(|name| format!("**.{name}")));
-            typed.extend(by_name.iter().cloned());
-            traced = lineage::trace(&outlines, &subjects, &Paths::new(&typed)?, &mut work)?;
+            json_paths.extend(names.map(|name| format!("**.{name}")));
+            type_paths.extend(json_paths.iter().cloned());
+            traced = lineage::trace(&outlines, &subjects, &Paths::new(&type_paths)?, &mut work)?;
         }
-        by_name.extend(paths.iter().map(|(subject, path)| json_path(subject, path)));
+
+        json_paths.extend(paths.iter().map(|(subject, path)| json_path(subject, path)));
         if !graph.is_empty() {
-            graph.finish(Paths::new(&by_name)?, &mut work)?;
+            graph.finish(Paths::new(&json_paths)?, &mut work)?;
         }
-        let files = sources
-            .iter()
-            .enumerate()
-            .filter(|(at, it)| it.format == Format::Protobuf && !outlines[*at].0.is_empty());
+
+        let files = sources.iter().enumerate().filter(|(index, source)| {
+            source.format == Format::Protobuf && !outlines[*index].0.is_empty()
+        });
         Ok(Self {
             catalog: Catalog::new(&outlines, &traced),
-            files: files.map(|(at, source)| (at, source.subject.is_empty())).collect(),
+            files: files.map(|(index, source)| (index, source.subject.is_empty())).collect(),
             paths: paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect(),
             has_hidden: graph.has_tags() || traced.places.iter().any(|places| !places.is_empty()),
             bytes: graph.bytes() + outlines.iter().map(Outline::bytes).sum::<usize>(),
@@ -199,19 +207,26 @@ impl Tagging {
         Self { bytes, without, approval, ..self }
     }
 
+    /// Returns the ways in which the Protobuf records of `version` may be read: by the versions of
+    /// the records' own subjects, and by those that share a message with it.
     fn readings(&self, version: usize) -> Readings<'_> {
-        let messages = |at: usize| {
-            let all = self.outlines[at].0.last().into_iter().flat_map(declared);
-            all.map(move |message| self.traced.classes[at][*message])
+        let messages = |index: usize| {
+            let declared_messages = self.outlines[index].0.last().into_iter().flat_map(declared);
+            declared_messages.map(move |message| self.traced.classes[index][*message])
         };
         // The classes of a schema that only imports another one come from a version of that.
-        let own: HashSet<_> = messages(version).collect();
-        let peers = self
-            .files
-            .iter()
-            .filter(|(at, is_own)| *is_own || messages(*at).any(|it| own.contains(&it)));
+        let own_classes: HashSet<_> = messages(version).collect();
+        let peers = self.files.iter().filter(|(index, is_own)| {
+            *is_own || messages(*index).any(|class| own_classes.contains(&class))
+        });
         let Self { catalog, outlines, traced, .. } = self;
-        Readings { catalog, outlines, traced, version, peers: peers.map(|(at, _)| *at).collect() }
+        Readings {
+            catalog,
+            outlines,
+            traced,
+            version,
+            peers: peers.map(|(index, _)| *index).collect(),
+        }
     }
 
     /// Whether any version has a hidden field.
@@ -230,13 +245,14 @@ impl Tagging {
         let mut work = Work::new();
         let approval = &self.approval;
         let without = self.without.iter();
+
         let compiled = match source.parse()? {
             Parsed::Avro(schema) => {
-                let without = Vec::from_iter(without.map(|it| &it.traced.places[index]));
+                let without = Vec::from_iter(without.map(|tagging| &tagging.traced.places[index]));
                 Compiled::Avro(schema.plan(places, &without, approval, &mut work)?)
             }
             Parsed::Protobuf(schema) => {
-                let without = Vec::from_iter(without.map(|it| it.readings(index)));
+                let without = Vec::from_iter(without.map(|tagging| tagging.readings(index)));
                 Compiled::Protobuf(schema.plan(
                     &self.readings(index),
                     &without,
@@ -245,7 +261,7 @@ impl Tagging {
                 )?)
             }
             Parsed::Json(_) => {
-                let without = Vec::from_iter(without.map(|it| &it.graph));
+                let without = Vec::from_iter(without.map(|tagging| &tagging.graph));
                 Compiled::Json(self.graph.plan(index, &without, approval, &mut work)?)
             }
         };
@@ -284,7 +300,7 @@ pub struct Outcome {
     pub has_lost: bool,
 }
 
-/// What is used again for each record.
+/// The buffers and the pseudonyms that are used again for each record.
 #[derive(Default)]
 pub struct Scratch {
     json: Buffers,
@@ -335,6 +351,7 @@ impl Plan {
             end_max: start + 7 * data.len() + spare,
             pseudonyms: &mut scratch.pseudonyms,
         };
+
         let mut put_prefix = |payload: &[u8]| {
             output.bytes.extend_from_slice(&data[..data.len() - payload.len()]);
         };
@@ -353,6 +370,7 @@ impl Plan {
                 plan.run(message, payload, output)
             }
         };
+
         if !result.is_ok_and(|outcome| outcome.is_changed) {
             out.truncate(start);
         }

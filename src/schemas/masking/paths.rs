@@ -21,7 +21,9 @@ enum Part {
 /// A set of paths. Each vector of bits has [`Paths::words`] words.
 #[derive(Default)]
 pub(crate) struct Paths {
+    /// The first place of each path, and the next too if that is a star.
     start: Vec<u64>,
+    /// The place after the end of each path.
     ends: Vec<u64>,
     /// The places of `*` and `**`.
     stars: Vec<u64>,
@@ -49,17 +51,21 @@ fn parts(path: &str) -> Vec<Part> {
 }
 
 impl Paths {
+    /// Compiles `paths` to bit vectors, in which each path has a bit for each of its parts and one
+    /// for its end.
     pub(crate) fn new(paths: &BTreeSet<String>) -> Result<Self, SchemaError> {
         let places: usize = paths.iter().map(|path| path.len() + 1).sum();
         if places > BYTES_MAX {
             let why = format!("the paths in the metadata have more than {BYTES_MAX} bytes");
             return Err(SchemaError::too_large(why));
         }
+
         let words = places.div_ceil(64);
         let [mut start, mut ends, mut stars, mut deep] = [(); 4].map(|()| vec![0; words]);
         let mut bytes = vec![0; 256 * words];
         let mut place = 0;
         let set = |bits: &mut [u64], place: usize| bits[place / 64] |= 1 << (place % 64);
+
         for parts in paths.iter().map(|path| parts(path)) {
             set(&mut start, place);
             if matches!(parts.first(), Some(Part::Name | Part::Deep)) {

@@ -26,11 +26,14 @@ impl Pseudonyms {
         const PLACES: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut bytes = self.hash(value).to_be_bytes();
+        // Set the version and the variant of the UUID.
+        bytes[6] = bytes[6] & 0x0f | 0x80;
+        bytes[8] = bytes[8] & 0x3f | 0x80;
+
         let mut text = [b'-'; 36];
-        (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x80, bytes[8] & 0x3f | 0x80);
-        for (byte, at) in bytes.into_iter().zip(PLACES) {
-            (text[at], text[at + 1]) =
-                (DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]);
+        for (byte, place) in bytes.into_iter().zip(PLACES) {
+            text[place] = DIGITS[usize::from(byte >> 4)];
+            text[place + 1] = DIGITS[usize::from(byte & 15)];
         }
         text
     }

@@ -7,6 +7,8 @@ use super::names::{Kind, Scope};
 use super::tree::{Enum, Extend, Field, File, Message, Reserved, Type, word};
 use super::{ProtobufSchema, Result, check_options, invalid};
 
+/// Checks a new schema: its imports, its names and numbers, the types that it uses, and its
+/// options.
 pub(super) fn new_schema(schema: &ProtobufSchema) -> Result<()> {
     if schema.canonical.is_empty() {
         return invalid("the schema is empty");
@@ -33,6 +35,7 @@ fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
     for path in files.keys().flat_map(|path| imported(path)) {
         *importers.entry(path).or_default() += 1;
     }
+
     let mut free: Vec<&String> = files.keys().filter(|path| importers[path] == 0).collect();
     while let Some(importer) = free.pop() {
         for path in imported(importer) {
@@ -43,14 +46,15 @@ fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
             }
         }
     }
-    let mut left: Vec<&str> =
+
+    let mut in_cycle: Vec<&str> =
         importers.iter().filter(|(_, count)| **count > 0).map(|(path, _)| path.as_str()).collect();
-    if left.is_empty() {
+    if in_cycle.is_empty() {
         return Ok(());
     }
-    left.sort_unstable();
-    left.truncate(10);
-    invalid(format!("the imports form a cycle, among these files: {}", left.join(", ")))
+    in_cycle.sort_unstable();
+    in_cycle.truncate(10);
+    invalid(format!("the imports form a cycle, among these files: {}", in_cycle.join(", ")))
 }
 
 /// Checks the contents of a file or a message. `names` has the other names that are declared there.
@@ -63,11 +67,12 @@ fn declarations(
 ) -> Result<()> {
     names.extend(messages.iter().map(|message| message.name.clone()));
     names.extend(enums.iter().map(|declared| declared.name.clone()));
-    if let Some(name) = twice(&names) {
+    if let Some(name) = find_duplicate(&names) {
         return invalid(format!("'{name}' is declared twice in {}", place(scope)));
     }
     for declared in enums {
-        if let Some(name) = twice(declared.constants.iter().map(|constant| &constant.name)) {
+        if let Some(name) = find_duplicate(declared.constants.iter().map(|constant| &constant.name))
+        {
             return invalid(format!("'{name}' is declared twice in the enum '{}'", declared.name));
         }
     }
@@ -81,16 +86,20 @@ fn declarations(
 }
 
 fn message(scope: Scope<'_>, declared: &Message) -> Result<()> {
-    if let Some(number) = twice(declared.fields.iter().map(|field| field.number)) {
+    if let Some(number) = find_duplicate(declared.fields.iter().map(|field| field.number)) {
         return invalid(format!("two fields of {} have the number {number}", place(scope)));
     }
-    if let Some(name) = twice(declared.fields.iter().map(|field| &field.name)) {
+    if let Some(name) = find_duplicate(declared.fields.iter().map(|field| &field.name)) {
         return invalid(format!("two fields of {} have the name '{name}'", place(scope)));
     }
+
+    // Maps and groups implicitly declare messages, whose names must not collide with others.
     let mut names = Vec::new();
     for field in &declared.fields {
         field_type(scope, field, scope.shape(field).kind)?;
-        names.extend(matches!(field.kind, Type::Map(..)).then(|| field.entry_name()));
+        if matches!(field.kind, Type::Map(..)) {
+            names.push(field.entry_name());
+        }
         names.extend(field.group().map(|body| body.name.clone()));
     }
     declarations(scope, names, &declared.messages, &declared.enums, &declared.extends)
@@ -108,10 +117,11 @@ fn field_type(scope: Scope<'_>, field: &Field, kind: Kind) -> Result<()> {
     }
 }
 
+/// Checks that the type `name` is a message. `user` describes what uses it, for the error.
 fn message_type(scope: Scope<'_>, name: &str, user: &str) -> Result<()> {
     match scope.resolve_type(name) {
         None => unknown(name, user),
-        Some(found) if found.message().is_some() && found.map_entry().is_none() => Ok(()),
+        Some(resolved) if resolved.message().is_some() && resolved.map_entry().is_none() => Ok(()),
         Some(_) => invalid(format!("the type '{name}' of {user} must be a message")),
     }
 }
@@ -129,12 +139,12 @@ fn place(scope: Scope<'_>) -> String {
     }
 }
 
-fn twice<T: Copy + Eq + std::hash::Hash>(items: impl IntoIterator<Item = T>) -> Option<T> {
+fn find_duplicate<T: Copy + Eq + std::hash::Hash>(items: impl IntoIterator<Item = T>) -> Option<T> {
     let mut seen = HashSet::new();
     items.into_iter().find(|item| !seen.insert(*item))
 }
 
-/// The rules of `protoc` for the numbers of fields and constants.
+/// Checks the rules of `protoc` for the numbers of fields and constants, in all messages and enums.
 pub(super) fn numbers(file: &File) -> Result<()> {
     let mut enums: Vec<&Arc<Enum>> = file.enums.iter().collect();
     let mut messages: Vec<&Arc<Message>> = file.messages.iter().collect();
@@ -142,15 +152,18 @@ pub(super) fn numbers(file: &File) -> Result<()> {
         messages
             .extend(message.messages.iter().chain(message.fields.iter().filter_map(Field::group)));
         enums.extend(&message.enums);
-        let own = message.fields.iter().find(|field| (19_000..20_000).contains(&field.number));
-        if let Some(Field { name, .. }) = own {
+
+        let in_reserved_range =
+            message.fields.iter().find(|field| (19_000..20_000).contains(&field.number));
+        if let Some(Field { name, .. }) = in_reserved_range {
             return invalid(format!(
                 "the field '{name}' has a number from 19000 to 19999, which Protobuf reserves"
             ));
         }
         let members = message.fields.iter().map(|field| (field.number, field.name.as_str()));
-        unreserved(&message.name, &message.reserved, members.collect())?;
+        check_unreserved(&message.name, &message.reserved, members.collect())?;
     }
+
     for Enum { name, options, reserved, constants } in enums.into_iter().map(|shared| &**shared) {
         match constants.first() {
             None => return invalid(format!("the enum '{name}' has no constant")),
@@ -159,7 +172,8 @@ pub(super) fn numbers(file: &File) -> Result<()> {
             }
             Some(_) => {}
         }
-        let alias = twice(constants.iter().map(|constant| constant.number));
+
+        let alias = find_duplicate(constants.iter().map(|constant| constant.number));
         if let Some(number) = alias
             && word(options, "allow_alias") != Some("true")
         {
@@ -168,12 +182,13 @@ pub(super) fn numbers(file: &File) -> Result<()> {
             ));
         }
         let members = constants.iter().map(|constant| (constant.number, constant.name.as_str()));
-        unreserved(name, reserved, members.collect())?;
+        check_unreserved(name, reserved, members.collect())?;
     }
     Ok(())
 }
 
-fn unreserved(
+/// Fails if one of `members`, the fields or constants of `owner`, has a reserved name or number.
+fn check_unreserved(
     owner: &str,
     reserved: &[Vec<Reserved>],
     mut members: Vec<(i32, &str)>,

@@ -11,7 +11,7 @@ use super::tree::{Enum, Extend, Field, File, Literal, Message, Scalar, Setting, 
 use super::{Result, invalid, normalize};
 
 /// Options that only some releases of `descriptor.proto` have.
-const OF_OTHER_RELEASES: [&str; 2] =
+const OTHER_RELEASES_OPTIONS: [&str; 2] =
     ["php_generic_services", "deprecated_legacy_json_field_conflicts"];
 
 pub(super) fn file(file: &File, package: Scope<'_>) -> Result<()> {
@@ -22,7 +22,12 @@ pub(super) fn file(file: &File, package: Scope<'_>) -> Result<()> {
             options(Owner::Method, package, &method.options)?;
         }
     }
-    Check { is_proto3: file.is_proto3() }.all(package, &file.messages, &file.enums, &file.extends)
+    Check { is_proto3: file.is_proto3() }.declarations(
+        package,
+        &file.messages,
+        &file.enums,
+        &file.extends,
+    )
 }
 
 #[derive(Clone, Copy)]
@@ -31,7 +36,8 @@ struct Check {
 }
 
 impl Check {
-    fn all(
+    /// Checks the options of the enums, the extensions and the messages declared in `scope`.
+    fn declarations(
         self,
         scope: Scope<'_>,
         messages: &[Arc<Message>],
@@ -59,12 +65,19 @@ impl Check {
             options(Owner::ExtensionRange, scope, &statement.options)?;
         }
         message.fields.iter().try_for_each(|field| self.field(scope, field))?;
-        self.all(scope, &message.messages, &message.enums, &message.extends)
+        self.declarations(scope, &message.messages, &message.enums, &message.extends)
     }
 
+    /// Checks a field's options, and whether it may be packed or have a default.
     fn field(self, scope: Scope<'_>, field: &Field) -> Result<()> {
-        let own = field.options.iter().filter(|it| !it.is("default") && !it.is("json_name"));
-        options(Owner::Field, scope, own)?;
+        // `default` and `json_name` are written like options, but `FieldOptions` does not declare
+        // them.
+        let settings = field
+            .options
+            .iter()
+            .filter(|setting| !setting.is("default") && !setting.is("json_name"));
+        options(Owner::Field, scope, settings)?;
+
         let name = &field.name;
         let kind = scope.kind(&field.kind);
         let can_be_packed =
@@ -74,6 +87,7 @@ impl Check {
                 "the field '{name}' cannot be packed: only repeated numbers can"
             ));
         }
+
         if let Some(default) = option(&field.options, "default") {
             if self.is_proto3 || field.is_repeated() || matches!(kind, Kind::Message(_)) {
                 return invalid(format!(
@@ -88,6 +102,8 @@ impl Check {
     }
 }
 
+/// Checks the options of one declaration of the kind `owner`: each must be known, have values of
+/// its type, and have only one value unless it is repeated.
 fn options<'a>(
     owner: Owner,
     scope: Scope<'_>,
@@ -96,16 +112,17 @@ fn options<'a>(
     let mut seen = HashSet::new();
     for Setting { name, is_extension, path, value } in settings {
         let (kind, is_repeated) = if *is_extension {
-            let found = scope.resolve_extension(name).filter(|_| path.is_empty());
-            let Some((found, field)) = found.and_then(|it| Some((it, it.extension()?))) else {
+            let Some(declaration) = scope.resolve_extension(name) else { continue };
+            if !path.is_empty() {
                 continue;
-            };
-            (found.kind(&field.kind), field.is_repeated())
+            }
+            let Some(field) = declaration.extension() else { continue };
+            (declaration.kind(&field.kind), field.is_repeated())
         } else {
             let first = name.split('.').next().unwrap_or_default();
             let column = owner.declarations().0.table().column_named(first);
             match column.filter(|column| column.name == first) {
-                None if OF_OTHER_RELEASES.contains(&first) => continue,
+                None if OTHER_RELEASES_OPTIONS.contains(&first) => continue,
                 None => {
                     return invalid(format!(
                         "the option '{first:.100}' is unknown here: put a custom option in parentheses"
@@ -118,7 +135,10 @@ fn options<'a>(
                 Some(column) => (column.kind, column.is_repeated),
             }
         };
-        if let Some(wanted) = value.elements().iter().find_map(|one| mismatch(scope, kind, one)) {
+
+        if let Some(wanted) =
+            value.elements().iter().find_map(|element| mismatch(scope, kind, element))
+        {
             return invalid(format!("the value of the option '{name}' must be {wanted}"));
         }
         let is_single = !is_repeated && !matches!(kind, Kind::Message(_) | Kind::Unknown);
@@ -129,7 +149,7 @@ fn options<'a>(
     Ok(())
 }
 
-/// The kind of value that is needed, if `value` is not of that kind.
+/// Returns a description of the values that `kind` takes, if `value` is not one of them.
 fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
     let word = if let Literal::Word(word) = value { word.as_str() } else { "" };
     let whole = |min: i128, max: i128| {
@@ -139,6 +159,7 @@ fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static st
             "a whole number in the range of its type",
         )
     };
+
     let (fits, wanted) = match kind {
         Kind::Scalar(Scalar::String | Scalar::Bytes) => {
             (matches!(value, Literal::Text(_) | Literal::Bytes(_)), "a string in quotes")

@@ -17,6 +17,7 @@ const FIELD_WORK: usize = 64;
 const REPORTED_MAX: usize = 100;
 const NEW_NUMBER: &str = "keep the type, or add a field with a new number";
 
+/// Returns the reasons why `reader` cannot read all records of `writer`.
 pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<Incompatibility> {
     let packages = Pair { writer: writer.package(), reader: reader.package() };
     let files = Pair { writer: &*writer.file, reader: &*reader.file };
@@ -28,6 +29,7 @@ pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<I
         findings: Vec::new(),
         work: 0,
     };
+
     if files.writer.package != files.reader.package {
         let Pair { writer, reader } = files.map(|file| &file.package);
         let problem = format!(
@@ -35,11 +37,13 @@ pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<I
         );
         comparer.report("PACKAGE_CHANGED", "#/", &problem);
     }
+
     comparer.nested(packages, "#", files.map(|file| file.messages.as_slice()));
     while let Some(&pair) = comparer.pairs.get(comparer.current + 1) {
         comparer.current += 1;
         comparer.message(pair, &format!("#/{}", local_name(pair.writer).replace('.', "/")));
     }
+
     if comparer.work > WORK_MAX {
         let problem =
             "The schemas are too large to compare: make them smaller, or use the level NONE";
@@ -77,6 +81,7 @@ struct Comparer<'a> {
     files: Pair<&'a File>,
     /// The scopes to compare: the two packages, then message pairs with at least one side in a referenced schema.
     pairs: Vec<Pair<Scope<'a>>>,
+    /// The index in `pairs` of each pair of messages, by the writer's and the reader's id.
     places: HashMap<(Id, Id), usize>,
     /// The index in `pairs` of the message pair that is being compared.
     current: usize,
@@ -103,7 +108,9 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// The findings that hold, causes before their effects.
+    /// Returns the findings that hold, causes before their effects. A finding that depends on
+    /// another pair of messages holds only if that pair is incompatible, directly or through
+    /// further pairs.
     fn incompatibilities(mut self) -> Vec<Incompatibility> {
         let mut users = vec![Vec::new(); self.pairs.len()];
         let mut waiting = Vec::new();
@@ -113,19 +120,23 @@ impl<'a> Comparer<'a> {
                 None => waiting.push(finding.pair),
             }
         }
+
         let mut incompatible = HashSet::new();
         while let Some(pair) = waiting.pop() {
             if incompatible.insert(pair) {
                 waiting.append(&mut users[pair]);
             }
         }
+
         self.findings.sort_by_key(|finding| finding.depends_on.is_some());
         let mut seen = HashSet::new();
         self.findings
             .into_iter()
             .filter(|finding| finding.depends_on.is_none_or(|used| incompatible.contains(&used)))
             .map(|finding| finding.incompatibility)
-            .filter(|found| seen.insert((found.kind, found.path.clone())))
+            .filter(|incompatibility| {
+                seen.insert((incompatibility.kind, incompatibility.path.clone()))
+            })
             .take(REPORTED_MAX)
             .collect()
     }
@@ -138,6 +149,7 @@ impl<'a> Comparer<'a> {
         // Group bodies count as declared messages, because a descriptor stores them as such.
         let fields = scopes.reader.message().into_iter().flat_map(|message| &message.fields);
         kept.extend(fields.filter_map(Field::group).map(|body| &body.name));
+
         let mut seen = HashSet::new();
         for name in
             declared.writer.iter().map(|message| &message.name).filter(|name| seen.insert(*name))
@@ -155,6 +167,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Compares two messages: their oneofs, their fields by number, and their nested messages.
     fn message(&mut self, scopes: Pair<Scope<'a>>, path: &str) {
         let (Some(writer), Some(reader)) = (scopes.writer.message(), scopes.reader.message())
         else {
@@ -164,10 +177,12 @@ impl<'a> Comparer<'a> {
         if self.work > WORK_MAX {
             return;
         }
+
         let messages = Pair { writer, reader };
         let fields: Pair<BTreeMap<i32, &Field>> = messages
             .map(|message| message.fields.iter().map(|field| (field.number, field)).collect());
         self.oneofs(messages, &fields, path);
+
         for (number, field) in &fields.writer {
             match fields.reader.get(number) {
                 Some(other) => {
@@ -185,6 +200,7 @@ impl<'a> Comparer<'a> {
                 self.required("REQUIRED_FIELD_ADDED", path, field, READER);
             }
         }
+
         self.nested(scopes, path, messages.map(|message| message.messages.as_slice()));
     }
 
@@ -197,6 +213,7 @@ impl<'a> Comparer<'a> {
         self.report(kind, &path, &problem);
     }
 
+    /// Compares the oneofs of two messages. `fields` has the fields of each, by number.
     fn oneofs(
         &mut self,
         messages: Pair<&Message>,
@@ -205,9 +222,9 @@ impl<'a> Comparer<'a> {
     ) {
         // Fields that a record could have together must not become mutually exclusive.
         for (oneof, members) in messages.reader.oneofs.iter().zip(messages.reader.oneof_members()) {
-            let known = || members.iter().filter_map(|member| fields.writer.get(&member.number));
-            let free = known().filter(|field| field.oneof.is_none()).count();
-            let oneofs: HashSet<usize> = known().filter_map(|field| field.oneof).collect();
+            let written = || members.iter().filter_map(|member| fields.writer.get(&member.number));
+            let free = written().filter(|field| field.oneof.is_none()).count();
+            let oneofs: HashSet<usize> = written().filter_map(|field| field.oneof).collect();
             if free + oneofs.len() > 1 {
                 let path = format!("{path}/{}", oneof.name);
                 let kind = if free > 1 {
@@ -221,6 +238,7 @@ impl<'a> Comparer<'a> {
                 self.report(kind, &path, &problem);
             }
         }
+
         // A oneof may be removed as a whole, but may not lose a member.
         let names: HashSet<&String> =
             messages.reader.oneofs.iter().map(|oneof| &oneof.name).collect();
@@ -241,6 +259,8 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Compares two fields with the same number: whether they are maps, their wire types, their
+    /// labels, and the names of their message types.
     fn field(&mut self, scopes: Pair<Scope<'a>>, fields: Pair<&'a Field>, path: &str) {
         let writer = scopes.writer.shape(fields.writer);
         let reader = scopes.reader.shape(fields.reader);
@@ -251,19 +271,21 @@ impl<'a> Comparer<'a> {
             )
         };
         let other_type = |advice: &str| differs(&type_text(writer), &type_text(reader), advice);
-        let families = (family(writer.kind), family(reader.kind));
+
+        let families = (wire_family(writer.kind), wire_family(reader.kind));
         let keys =
-            Pair { writer, reader }.map(|shape| shape.key.map(Kind::Scalar).and_then(family));
+            Pair { writer, reader }.map(|shape| shape.key.map(Kind::Scalar).and_then(wire_family));
+
         if keys.writer.is_some() != keys.reader.is_some()
             || families.0.is_some() != families.1.is_some()
         {
             self.report("FIELD_KIND_CHANGED", path, &other_type(NEW_NUMBER));
         } else if keys.writer != keys.reader || families.0 != families.1 {
             self.report("FIELD_SCALAR_KIND_CHANGED", path, &other_type(NEW_NUMBER));
-        } else if let Some(family) = families.0 {
+        } else if let Some(scalar) = families.0 {
             if let (Some(from), Some(to)) = (fields.writer.label, fields.reader.label)
                 && from != to
-                && family != Scalar::Bytes
+                && scalar != Scalar::Bytes
                 && writer.key.is_none()
             {
                 let advice = "keep the label, or add a field with a new number";
@@ -291,10 +313,12 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// The index of two messages in `pairs`. None if they are the same, or are compared where they are declared.
+    /// Queues two messages for comparison, and returns their index in `pairs`. Returns `None` if
+    /// they are the same bundled type, or are compared where they are declared.
     fn pair_to_compare(&mut self, types: Pair<Scope<'a>>, has_group: bool) -> Option<usize> {
-        let is_in =
-            |scope: Scope<'_>, file| scope.file().is_some_and(|own| std::ptr::eq(own, file));
+        let is_in = |scope: Scope<'_>, file| {
+            scope.file().is_some_and(|declaring| std::ptr::eq(declaring, file))
+        };
         let are_own =
             is_in(types.writer, self.files.writer) && is_in(types.reader, self.files.reader);
         let writer = types.writer.id;
@@ -331,7 +355,7 @@ fn type_text(shape: Shape<'_>) -> String {
 }
 
 /// Maps all wire-compatible types to one representative scalar. None for a message.
-fn family(kind: Kind) -> Option<Scalar> {
+fn wire_family(kind: Kind) -> Option<Scalar> {
     Some(match kind {
         Kind::Message(_) | Kind::Unknown => return None,
         Kind::Enum(_)

@@ -12,7 +12,9 @@ const OPTION_DEPTH_MAX: usize = 32;
 pub(super) struct Cursor<'a> {
     text: &'a str,
     line_end: char,
-    pub(super) at: usize,
+    /// The offset in `text` of the next byte to read.
+    pub(super) position: usize,
+    /// The number of declarations and values so far.
     elements: usize,
     elements_max: usize,
     reading: Reading,
@@ -30,8 +32,8 @@ fn line_end(text: &str) -> char {
 }
 
 /// An error with its line and column.
-pub(super) fn error_at(text: &str, at: usize, message: &str) -> SchemaError {
-    let before = &text.as_bytes()[..at.min(text.len())];
+pub(super) fn error_at(text: &str, position: usize, message: &str) -> SchemaError {
+    let before = &text.as_bytes()[..position.min(text.len())];
     let end = line_end(text);
     let line = before.iter().filter(|byte| char::from(**byte) == end).count() + 1;
     let column = before.iter().rev().take_while(|byte| char::from(**byte) != end).count() + 1;
@@ -40,16 +42,16 @@ pub(super) fn error_at(text: &str, at: usize, message: &str) -> SchemaError {
 
 impl<'a> Cursor<'a> {
     pub(super) fn new(text: &'a str, elements_max: usize, reading: Reading) -> Self {
-        Self { text, line_end: line_end(text), at: 0, elements: 0, elements_max, reading }
+        Self { text, line_end: line_end(text), position: 0, elements: 0, elements_max, reading }
     }
 
     pub(super) fn fail<T>(&self, message: &str) -> Result<T> {
-        Err(error_at(self.text, self.at, message))
+        Err(error_at(self.text, self.position, message))
     }
 
     pub(super) fn unexpected<T>(&self, expected: &str) -> Result<T> {
         match self.rest().chars().next() {
-            Some(found) => self.fail(&format!("expected {expected}, but found {found:?}")),
+            Some(next) => self.fail(&format!("expected {expected}, but found {next:?}")),
             None => self.fail(&format!("expected {expected}, but the text ends")),
         }
     }
@@ -67,19 +69,19 @@ impl<'a> Cursor<'a> {
     }
 
     fn rest(&self) -> &'a str {
-        &self.text[self.at..]
+        &self.text[self.position..]
     }
 
     /// The next byte that is neither blank nor in a comment.
     pub(super) fn peek(&mut self) -> Result<Option<u8>> {
         loop {
-            match &self.text.as_bytes()[self.at..] {
-                [b' ' | b'\t'..=b'\r', ..] => self.at += 1,
+            match &self.text.as_bytes()[self.position..] {
+                [b' ' | b'\t'..=b'\r', ..] => self.position += 1,
                 [b'/', b'/', ..] => {
-                    self.at += self.rest().find(self.line_end).unwrap_or(self.rest().len());
+                    self.position += self.rest().find(self.line_end).unwrap_or(self.rest().len());
                 }
                 [b'/', b'*', ..] => match self.rest()[2..].find("*/") {
-                    Some(length) => self.at += length + 4,
+                    Some(length) => self.position += length + 4,
                     None => return self.fail("the comment is not closed"),
                 },
                 rest => return Ok(rest.first().copied()),
@@ -87,9 +89,10 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Consumes `byte` if it is next, and returns whether it was.
     pub(super) fn eat(&mut self, byte: u8) -> Result<bool> {
         let is_next = self.peek()? == Some(byte);
-        self.at += usize::from(is_next);
+        self.position += usize::from(is_next);
         Ok(is_next)
     }
 
@@ -109,7 +112,7 @@ impl<'a> Cursor<'a> {
         if length == 0 {
             return self.unexpected("a name or a value");
         }
-        self.at += length;
+        self.position += length;
         Ok(&rest[..length])
     }
 
@@ -130,12 +133,12 @@ impl<'a> Cursor<'a> {
 
     /// Reads a string literal both as text, with one character for each escaped byte, and as raw bytes.
     fn string_and_bytes(&mut self) -> Result<(String, Vec<u8>)> {
-        let mut result = String::new();
+        let mut letters = String::new();
         let mut bytes = Vec::new();
-        let mut end = self.at;
+        let mut end = self.position;
         while let Some(quote @ (b'"' | b'\'')) = self.peek()? {
-            let start = self.at;
-            self.at += 1;
+            let start = self.position;
+            self.position += 1;
             loop {
                 let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
                 let letter = match self.letter() {
@@ -144,24 +147,27 @@ impl<'a> Cursor<'a> {
                     Some('\\') => self.escape()?,
                     Some(letter) => letter,
                 };
-                result.push(letter);
+
+                letters.push(letter);
                 match u8::try_from(letter) {
                     Ok(byte) if is_byte => bytes.push(byte),
                     _ => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
                 }
             }
-            end = self.at;
+            end = self.position;
         }
-        self.at = end;
-        Ok((result, bytes))
+        // Looking for another literal has skipped blanks and comments, so go back.
+        self.position = end;
+        Ok((letters, bytes))
     }
 
     fn letter(&mut self) -> Option<char> {
         let letter = self.rest().chars().next()?;
-        self.at += letter.len_utf8();
+        self.position += letter.len_utf8();
         Some(letter)
     }
 
+    /// Reads an escape whose backslash is consumed.
     fn escape(&mut self) -> Result<char> {
         if self.rest().starts_with(|letter: char| letter.is_digit(8)) {
             return self.code(8, 3);
@@ -193,7 +199,7 @@ impl<'a> Cursor<'a> {
         let length =
             rest.chars().take(digits_max).take_while(|digit| digit.is_digit(radix)).count();
         let letter = u32::from_str_radix(&rest[..length], radix).ok().and_then(char::from_u32)?;
-        self.at += length;
+        self.position += length;
         Some(letter)
     }
 
@@ -221,6 +227,7 @@ impl<'a> Cursor<'a> {
         Ok(Setting { name, is_extension, path, value })
     }
 
+    /// Reads an option's value: one element, or a list of them in square brackets.
     fn literal(&mut self, depth: usize) -> Result<Literal> {
         if !self.eat(b'[')? {
             return self.element(depth);
@@ -256,7 +263,7 @@ impl<'a> Cursor<'a> {
 
     /// A message in Protobuf's text format. The values of a key that comes again become a list.
     fn map(&mut self, close: u8, depth: usize) -> Result<Literal> {
-        self.at += 1;
+        self.position += 1;
         let mut entries: Vec<(String, Literal)> = Vec::new();
         let mut places = HashMap::new();
         while !self.eat(close)? {
@@ -266,6 +273,7 @@ impl<'a> Cursor<'a> {
                 return self.unexpected("':'");
             }
             let value = self.literal(depth)?;
+
             let place = *places.entry(key.clone()).or_insert(entries.len());
             match entries.get_mut(place) {
                 None => entries.push((key, value)),
@@ -281,6 +289,8 @@ impl<'a> Cursor<'a> {
         Ok(Literal::Map(entries))
     }
 
+    /// Reads a key in the text format: a field's name, or an extension or a type URL in square
+    /// brackets.
     fn key(&mut self) -> Result<String> {
         if !self.eat(b'[')? {
             return Ok(self.word()?.to_owned());

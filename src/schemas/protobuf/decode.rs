@@ -19,7 +19,7 @@ use crate::limits::{Budget, VALUE_DEPTH_MAX};
 pub(super) const VALUE_BYTES: usize = 64;
 
 pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
-    let mut decoder = Decoder::of(payload);
+    let mut decoder = Decoder::for_payload(payload);
     decoder.message(message, &[Raw::Bytes(payload)], 1).map_err(|mut error| {
         error.message = format!("the record is not a valid '{}': {error}", message.full_name());
         error
@@ -33,17 +33,19 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn of(payload: &[u8]) -> Self {
+    pub(super) fn for_payload(payload: &[u8]) -> Self {
         Self { budget: Budget::for_payload(payload.len()), unknown: None }
     }
+
     /// Decodes a message. `parts` are its occurrences in the payload, which are merged into one.
     fn message(&mut self, scope: Scope<'_>, parts: &[Raw<'_>], depth: usize) -> Result<Value> {
         if depth >= VALUE_DEPTH_MAX {
             return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
         }
+
         let table = scope.table();
         let mut object = Map::new();
-        for (place, values) in self.sort_out(table, parts)? {
+        for (place, values) in self.group_by_column(table, parts)? {
             let column = &table.columns[place];
             self.budget.spend(VALUE_BYTES + column.json_name.len())?;
             let value = match column.key {
@@ -56,6 +58,7 @@ impl Decoder {
             };
             object.insert(column.json_name.clone(), value);
         }
+
         match table.special {
             Some(Special::Any) => self.any(scope, object, depth),
             Some(special) => Ok(special_form(special, object)),
@@ -63,36 +66,38 @@ impl Decoder {
         }
     }
 
-    /// Groups the wire values in `parts` by field, for the fields that the JSON output shows.
-    pub(super) fn sort_out<'a>(
+    /// Groups the wire values in `parts` by the index of their column in `table`. Fields that the
+    /// JSON always shows get an entry even without values. Unknown fields are skipped.
+    pub(super) fn group_by_column<'a>(
         &mut self,
         table: &Table,
         parts: &[Raw<'a>],
     ) -> Result<BTreeMap<usize, Vec<Raw<'a>>>> {
-        let mut found: BTreeMap<usize, Vec<Raw<'a>>> =
+        let mut by_column: BTreeMap<usize, Vec<Raw<'a>>> =
             table.always_shown.iter().map(|place| (*place, Vec::new())).collect();
         let mut chosen = HashMap::new();
         for part in parts {
             let mut input = Input(part.bytes());
             while let Some((number, raw)) = input.field()? {
-                let known = table
+                let column = table
                     .by_number
                     .get(&number)
-                    .and_then(|at| Some((*at, table.columns.get(*at)?)));
-                let Some((place, column)) = known.filter(|(_, column)| fits(column, raw)) else {
+                    .and_then(|place| Some((*place, table.columns.get(*place)?)));
+                let Some((place, column)) = column.filter(|(_, column)| fits(column, raw)) else {
                     self.unknown = Some(number);
                     continue;
                 };
+
                 // The last member of a oneof wins.
                 let earlier = column.oneof.and_then(|oneof| chosen.insert(oneof, place));
                 if let Some(earlier) = earlier.filter(|earlier| *earlier != place) {
-                    found.remove(&earlier);
+                    by_column.remove(&earlier);
                 }
                 self.budget.spend(size_of::<Raw<'_>>())?;
-                found.entry(place).or_default().push(raw);
+                by_column.entry(place).or_default().push(raw);
             }
         }
-        Ok(found)
+        Ok(by_column)
     }
 
     /// The key of a map's entry, and the occurrences of its value.
@@ -136,6 +141,8 @@ impl Decoder {
         Ok(Value::Object(object))
     }
 
+    /// Decodes one value of the type `kind` from its occurrences: the last for a scalar or an enum,
+    /// and all merged for a message.
     pub(super) fn single(
         &mut self,
         scope: Scope<'_>,
@@ -145,7 +152,7 @@ impl Decoder {
     ) -> Result<Value> {
         let raw = values.last().copied().unwrap_or(kind.zero());
         let value = match kind {
-            Kind::Scalar(own) => scalar(own, raw)?,
+            Kind::Scalar(scalar_type) => scalar(scalar_type, raw)?,
             Kind::Enum(id) if scope.at(id).table().special == Some(Special::NullValue) => {
                 Value::Null
             }
@@ -178,6 +185,7 @@ impl Decoder {
         if url.is_empty() && digits.is_empty() {
             return Ok(Value::Object(Map::new()));
         }
+
         let packed = scope.packed_type(&url);
         let mut object = Map::from_iter([("@type".to_owned(), url.into())]);
         let value = match (packed, STANDARD.decode(&digits)) {
@@ -185,10 +193,14 @@ impl Decoder {
             _ => digits.into(),
         };
         match value {
-            Value::Object(own) if packed.is_some_and(|packed| packed.table().special.is_none()) => {
-                object.extend(own);
+            Value::Object(members)
+                if packed.is_some_and(|packed| packed.table().special.is_none()) =>
+            {
+                object.extend(members);
             }
-            value => drop(object.insert("value".to_owned(), value)),
+            value => {
+                object.insert("value".to_owned(), value);
+            }
         }
         Ok(Value::Object(object))
     }

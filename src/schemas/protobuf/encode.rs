@@ -31,16 +31,19 @@ fn expected<T>(wanted: &str, value: &Value) -> Result<T> {
     invalid(format!("expected {wanted}, but found {found:.100}"))
 }
 
+/// Encodes `value` as the message `scope`. Well-known types have their special forms in JSON.
 fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
     if depth >= VALUE_DEPTH_MAX {
         return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
     }
+
     let moment = |parsed: Option<(i64, i64)>, wanted: &str| match parsed {
         Some((seconds, nanos)) => {
             fields(scope, vec![("seconds", &seconds.into()), ("nanos", &nanos.into())], depth)
         }
         None => expected(wanted, value),
     };
+
     match (scope.table().special, value) {
         (Some(Special::Wrapper(name)), _) => fields(scope, vec![(name, value)], depth),
         (Some(Special::Value), _) => {
@@ -78,27 +81,34 @@ fn members(object: &Map<String, Value>) -> Vec<(&str, &Value)> {
 }
 
 fn snake_case(path: &str) -> String {
-    let letters = path.chars().flat_map(|letter| {
-        letter.is_ascii_uppercase().then_some('_').into_iter().chain([letter.to_ascii_lowercase()])
-    });
-    letters.collect()
+    let mut converted = String::new();
+    for letter in path.chars() {
+        if letter.is_ascii_uppercase() {
+            converted.push('_');
+        }
+        converted.push(letter.to_ascii_lowercase());
+    }
+    converted
 }
 
+/// Encodes a `google.protobuf.Any`. Its content stands beside `@type`, or for a well-known type in
+/// `value`. If the schema lacks the type, `value` is base64.
 fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Vec<u8>> {
     let Some(url) = object.get("@type").and_then(Value::as_str) else {
         return invalid("an Any needs '@type' with the URL of its type");
     };
     let bytes = match (scope.packed_type(url), object.get("value")) {
         (Some(packed), _) if packed.table().special.is_none() => {
-            let mut own = members(object);
-            own.retain(|(name, _)| *name != "@type");
-            fields(packed, own, depth + 1)?
+            let mut content = members(object);
+            content.retain(|(name, _)| *name != "@type");
+            fields(packed, content, depth + 1)?
         }
         (Some(packed), Some(value)) => message(packed, value, depth + 1)?,
         (Some(_), None) => return invalid(format!("an Any of '{url:.100}' needs 'value'")),
         (None, Some(value)) if object.len() == 2 => base64(value)?,
         (None, _) => return invalid(format!("the schema and its references lack '{url:.100}'")),
     };
+
     let mut out = Vec::new();
     for (number, bytes) in [(1, url.as_bytes()), (2, &bytes)] {
         if !bytes.is_empty() {
@@ -129,10 +139,12 @@ fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Resul
             ));
         }
     }
+
     let mut required = table.required.iter().map(|place| &table.columns[*place]);
     if let Some(column) = required.find(|column| !given.contains_key(&column.number)) {
         return invalid(format!("the required field '{}' is missing", column.name));
     }
+
     let mut out = Vec::new();
     for (column, value) in given.into_values() {
         field(scope, column, value, depth, &mut out).map_err(|error| SchemaError {
@@ -150,6 +162,8 @@ fn holds_null(scope: Scope<'_>, column: &Column) -> bool {
     !column.is_repeated && matches!(special, Some(Special::Value | Special::NullValue))
 }
 
+/// Appends a field with its number: a map's entries, a list's elements, or a single value. A zero
+/// is left out unless the field has presence.
 fn field(
     scope: Scope<'_>,
     column: &Column,
@@ -161,6 +175,7 @@ fn field(
         Raw::Bytes(bytes) if column.is_group => Raw::Group(bytes).put(column.number, out),
         raw => raw.put(column.number, out),
     };
+
     let mut buffer = Vec::new();
     if let Some(key_type) = column.key {
         let Value::Object(entries) = value else { return expected("an object", value) };
@@ -198,7 +213,7 @@ fn single<'a>(
     buffer: &'a mut Vec<u8>,
 ) -> Result<Raw<'a>> {
     match kind {
-        Kind::Scalar(own) => scalar(own, value, buffer),
+        Kind::Scalar(scalar_type) => scalar(scalar_type, value, buffer),
         Kind::Enum(id) => {
             let declared = scope.at(id);
             let is_null = value.is_null() && declared.table().special == Some(Special::NullValue);
@@ -216,12 +231,14 @@ fn single<'a>(
     }
 }
 
+/// Converts `value` to the wire form of a scalar type. `buffer` holds decoded `bytes`.
 fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Result<Raw<'a>> {
     let int32 = || i32::try_from(whole(value)?).ok();
     let int64 = || i64::try_from(whole(value)?).ok();
     let uint32 = || u32::try_from(whole(value)?).ok();
     let uint64 = || u64::try_from(whole(value)?).ok();
     let zigzag = |number: i64| Raw::Varint(((number << 1) ^ (number >> 63)) as u64);
+
     let raw = match scalar {
         Scalar::Double => float(value).map(|number| Raw::Fixed64(number.to_bits())),
         Scalar::Float => float(value)

@@ -19,6 +19,7 @@ use super::{Reading, Result, invalid};
 
 const TYPE_GROUP: i32 = 10;
 
+/// Converts a serialized `FileDescriptorProto`.
 pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
@@ -31,6 +32,7 @@ pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
     let package = if has_package { name(&fields, 2)? } else { String::new() };
     let scope = if has_package { format!(".{package}") } else { String::new() };
 
+    // Public and weak imports are indexes into the list of all imports, and are taken out of it.
     let mut paths =
         fields.all(3).map(|path| wire::text(path).map(Some)).collect::<Result<Vec<_>>>()?;
     let mut take_paths = |list: i32| -> Result<Vec<String>> {
@@ -48,7 +50,7 @@ pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
         imports: paths.into_iter().flatten().collect(),
         public_imports,
         options: option_bytes::read(Owner::File, &fields.merged(8))?,
-        messages: each(&fields, 4, |own| message(own, (is_proto3, reading), &scope, 1))?,
+        messages: each(&fields, 4, |part| message(part, is_proto3, reading, &scope, 1))?,
         enums: each(&fields, 5, enumeration)?,
         extends: extends(&fields, 7, is_proto3)?,
         services: each(&fields, 6, service)?,
@@ -71,6 +73,7 @@ fn sorted_indexes(fields: &Fields<'_>, list: i32) -> Result<Vec<usize>> {
     Ok(indexes)
 }
 
+/// Converts each message in the repeated field with the number `list`.
 fn each<T>(
     fields: &Fields<'_>,
     list: i32,
@@ -92,13 +95,15 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
 /// Converts a message descriptor. `scope` is the full name of the message's parent, with a leading dot.
 fn message(
     fields: &Fields<'_>,
-    (is_proto3, reading): (bool, Reading),
+    is_proto3: bool,
+    reading: Reading,
     scope: &str,
     depth: usize,
 ) -> Result<Arc<Message>> {
     if depth > NESTING_MAX {
         return invalid(format!("messages are nested more than {NESTING_MAX} deep"));
     }
+
     let own_name = name(fields, 1)?;
     // Truncates the names: an overlong one is refused later, and must not be copied for each nested message.
     let scope = format!("{scope:.600}.{own_name:.600}");
@@ -106,25 +111,26 @@ fn message(
         name: own_name,
         options: option_bytes::read(Owner::Message, &fields.merged(7))?,
         reserved: reserved(fields, 9, 1)?,
-        fields: each(fields, 2, |own| field(own, is_proto3))?,
-        oneofs: each(fields, 8, |own| {
-            let options = option_bytes::read(Owner::Oneof, &own.merged(2))?;
-            Ok(Oneof { name: name(own, 1)?, options })
+        fields: each(fields, 2, |part| field(part, is_proto3))?,
+        oneofs: each(fields, 8, |part| {
+            let options = option_bytes::read(Owner::Oneof, &part.merged(2))?;
+            Ok(Oneof { name: name(part, 1)?, options })
         })?,
-        extension_ranges: each(fields, 5, |own| {
-            let options = option_bytes::read(Owner::ExtensionRange, &own.merged(3))?;
-            Ok(ExtensionRanges { ranges: vec![range(own, 1)?], options })
+        extension_ranges: each(fields, 5, |part| {
+            let options = option_bytes::read(Owner::ExtensionRange, &part.merged(3))?;
+            Ok(ExtensionRanges { ranges: vec![range(part, 1)?], options })
         })?,
         extends: extends(fields, 6, is_proto3)?,
-        messages: each(fields, 3, |own| message(own, (is_proto3, reading), &scope, depth + 1))?,
+        messages: each(fields, 3, |part| message(part, is_proto3, reading, &scope, depth + 1))?,
         enums: each(fields, 4, enumeration)?,
     };
+
     let is_lost = |field: &&Field| field.oneof.is_some_and(|index| index >= message.oneofs.len());
     if let Some(field) = message.fields.iter().find(is_lost) {
         return invalid(format!("the oneof of the field '{}' does not exist", field.name));
     }
     if reading == Reading::Exact && !is_proto3 {
-        let is_group = each(fields, 2, |own| Ok(own.int(5) == Some(TYPE_GROUP)))?;
+        let is_group = each(fields, 2, |part| Ok(part.int(5) == Some(TYPE_GROUP)))?;
         restore_groups(&mut message, &scope, &is_group);
     }
     Ok(Arc::new(message))
@@ -142,10 +148,12 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
         .map(|(field, _)| field)
         .collect();
     let places: HashMap<String, usize> =
-        groups.iter().enumerate().map(|(at, field)| (field.kind.text(), at)).collect();
+        groups.iter().enumerate().map(|(index, field)| (field.kind.text(), index)).collect();
+
+    // Move bodies from the end, past map entries, which no record names.
     let mut entries = Vec::new();
     while let Some(body) = message.messages.pop() {
-        let field = places.get(&format!("{scope}.{}", body.name)).map(|at| &mut groups[*at]);
+        let field = places.get(&format!("{scope}.{}", body.name)).map(|index| &mut groups[*index]);
         // In a `.proto` text, a group field's name is derived from the group's name.
         let is_capital = body.name.starts_with(|first: char| first.is_ascii_uppercase());
         match field.filter(|field| is_capital && field.name == body.name.to_ascii_lowercase()) {
@@ -158,6 +166,7 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
         }
     }
     message.messages.extend(entries.into_iter().rev());
+
     for field in groups.into_iter().filter(|field| field.group().is_none()) {
         let encoding = ("message_encoding".to_owned(), Literal::Word("DELIMITED".to_owned()));
         field.options.retain(|setting| !setting.is("features"));
@@ -165,11 +174,14 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     }
 }
 
+/// Converts a field descriptor. Its default and its JSON name become options, as in a `.proto`
+/// text.
 fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
-    let kind = match fields.int(5).and_then(Scalar::of) {
+    let kind = match fields.int(5).and_then(Scalar::from_type_number) {
         Some(scalar) => Type::Scalar(scalar),
         None => Type::Named(name(fields, 6)?),
     };
+
     let mut options = option_bytes::read(Owner::Field, &fields.merged(8))?;
     if let Some(default) = fields.text(7)?
         && !is_proto3
@@ -188,10 +200,17 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
         options.push(Setting::plain("default", default));
     }
     options.extend(fields.text(10)?.map(|name| Setting::plain("json_name", Literal::Text(name))));
+
+    // The oneof of a proto3 `optional` field is synthetic, and does not appear in a text.
     let is_optional = fields.flag(17);
-    let oneof = fields.int(9).filter(|_| !is_optional);
+    let oneof = if is_optional { None } else { fields.int(9) };
+    let label = if oneof.is_some() {
+        None
+    } else {
+        Label::from_descriptor(fields.int(4), is_proto3, is_optional)
+    };
     Ok(Field {
-        label: Label::of(fields.int(4), is_proto3, is_optional).filter(|_| oneof.is_none()),
+        label,
         kind,
         name: name(fields, 1)?,
         number: fields.int(3).unwrap_or(0),
@@ -211,17 +230,19 @@ fn range(fields: &Fields<'_>, beyond: i32) -> Result<Range> {
 /// Reads the reserved ranges from field `list`, and the reserved names from the next field.
 fn reserved(fields: &Fields<'_>, list: i32, beyond: i32) -> Result<Vec<Vec<Reserved>>> {
     let mut statements =
-        each(fields, list, |own| Ok(vec![Reserved::Numbers(range(own, beyond)?)]))?;
+        each(fields, list, |part| Ok(vec![Reserved::Numbers(range(part, beyond)?)]))?;
     for name in fields.all(list + 1) {
         statements.push(vec![Reserved::Name(wire::text(name)?)]);
     }
     Ok(statements)
 }
 
+/// Reads the extensions in the field `list`, grouped by the message that they extend.
 fn extends(fields: &Fields<'_>, list: i32, is_proto3: bool) -> Result<Vec<Extend>> {
     let mut extends = Vec::new();
     let mut places = HashMap::new();
-    for (target, field) in each(fields, list, |own| Ok((name(own, 2)?, field(own, is_proto3)?)))? {
+    for (target, field) in each(fields, list, |part| Ok((name(part, 2)?, field(part, is_proto3)?)))?
+    {
         let place = *places.entry(target).or_insert_with_key(|target| {
             extends.push(Extend { target: target.clone(), fields: Vec::new() });
             extends.len() - 1
@@ -236,9 +257,9 @@ fn enumeration(fields: &Fields<'_>) -> Result<Arc<Enum>> {
         name: name(fields, 1)?,
         options: option_bytes::read(Owner::Enum, &fields.merged(3))?,
         reserved: reserved(fields, 4, 0)?,
-        constants: each(fields, 2, |own| {
-            let options = option_bytes::read(Owner::Constant, &own.merged(3))?;
-            Ok(Constant { name: name(own, 1)?, number: own.int(2).unwrap_or(0), options })
+        constants: each(fields, 2, |part| {
+            let options = option_bytes::read(Owner::Constant, &part.merged(3))?;
+            Ok(Constant { name: name(part, 1)?, number: part.int(2).unwrap_or(0), options })
         })?,
     }))
 }
@@ -247,12 +268,12 @@ fn service(fields: &Fields<'_>) -> Result<Service> {
     Ok(Service {
         name: name(fields, 1)?,
         options: option_bytes::read(Owner::Service, &fields.merged(3))?,
-        methods: each(fields, 2, |own| {
+        methods: each(fields, 2, |part| {
             Ok(Method {
-                name: name(own, 1)?,
-                request: Argument { message: name(own, 2)?, is_stream: own.flag(5) },
-                response: Argument { message: name(own, 3)?, is_stream: own.flag(6) },
-                options: option_bytes::read(Owner::Method, &own.merged(4))?,
+                name: name(part, 1)?,
+                request: Argument { message: name(part, 2)?, is_stream: part.flag(5) },
+                response: Argument { message: name(part, 3)?, is_stream: part.flag(6) },
+                options: option_bytes::read(Owner::Method, &part.merged(4))?,
             })
         })?,
     })

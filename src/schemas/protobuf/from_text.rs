@@ -19,6 +19,10 @@ use super::tree::{
 use super::{Reading, Result, invalid};
 use crate::Strictness;
 
+/// Parses a `.proto` text. `protox-parse` gives the declarations as a descriptor, and the outline
+/// of the text gives back the options and strings, which are matched to them by their positions.
+///
+/// The numbers in paths are the field numbers of `descriptor.proto`.
 pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
     let outline = outline::read(text, strictness, reading)?;
     let mut parsed = protox_parse::parse("", &outline.skeleton).map_err(|error| {
@@ -31,11 +35,12 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
 
     let declared = if builder.is_proto3 { Syntax::Proto3 } else { Syntax::Proto2 };
     let mut file = File {
-        syntax: builder.span(&[12]).map(|_| declared),
+        syntax: builder.span(&[12]).is_some().then_some(declared),
         package: parsed.package().to_owned(),
         options: take(&mut builder.outline.options),
         ..File::default()
     };
+
     let mut paths = Vec::new();
     for index in 0..parsed.dependency.len() {
         paths.push(builder.statement(&step(&[], 3, index))?.strings.pop());
@@ -43,8 +48,10 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
     let mut take_path = |index: &i32| paths.get_mut(usize::try_from(*index).ok()?)?.take();
     file.public_imports = parsed.public_dependency.iter().filter_map(&mut take_path).collect();
     // Drops weak imports when reading as Confluent's registry does. Otherwise they become ordinary imports.
-    for index in parsed.weak_dependency.iter().filter(|_| reading == Reading::Former) {
-        take_path(index);
+    if reading == Reading::Former {
+        for index in &parsed.weak_dependency {
+            take_path(index);
+        }
     }
     file.imports = paths.into_iter().flatten().collect();
 
@@ -82,11 +89,12 @@ struct Nested<'a> {
 impl Builder {
     /// The byte offsets of an element. They equal its columns, since the text given to the parser has one line.
     fn span(&self, path: &[i32]) -> Option<std::ops::Range<usize>> {
-        let found = self.locations.binary_search_by(|location| location.path.as_slice().cmp(path));
-        let [_, start, end] = self.locations[found.ok()?].span[..] else { return None };
+        let index = self.locations.binary_search_by(|location| location.path.as_slice().cmp(path));
+        let [_, start, end] = self.locations[index.ok()?].span[..] else { return None };
         Some(usize::try_from(start).ok()?..usize::try_from(end).ok()?)
     }
 
+    /// The index in the outline of the statement in which the element at `path` begins.
     fn statement_index(&self, path: &[i32]) -> Result<usize> {
         let index = self.span(path).and_then(|span| {
             let statements = &self.outline.statements;
@@ -104,6 +112,8 @@ impl Builder {
         Ok(take(&mut self.statement(path)?.inner_options))
     }
 
+    /// Converts the messages in the field `list` of the element at `path`, and sets the generated
+    /// map entries aside.
     fn nested<'a>(
         &mut self,
         path: &[i32],
@@ -124,6 +134,7 @@ impl Builder {
         Ok(Nested { declared, map_entries: map_entries.into_iter() })
     }
 
+    /// Converts the message at `path`.
     fn message(&mut self, path: &[i32], parsed: &DescriptorProto) -> Result<Arc<Message>> {
         let mut nested = self.nested(path, 3, &parsed.nested_type)?;
         let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end() - 1));
@@ -139,13 +150,19 @@ impl Builder {
             message.fields.push(self.field(&step(path, 2, index), field, &mut nested)?);
         }
         message.messages = nested.declared.into_values().collect();
+
         // The oneofs that stand for proto3's `optional` come last.
-        let count =
-            message.fields.iter().filter_map(|field| field.oneof).max().map_or(0, |at| at + 1);
+        let count = message
+            .fields
+            .iter()
+            .filter_map(|field| field.oneof)
+            .max()
+            .map_or(0, |index| index + 1);
         for (index, oneof) in parsed.oneof_decl.iter().take(count).enumerate() {
             let options = self.inner_options(&step(path, 8, index))?;
             message.oneofs.push(Oneof { name: oneof.name().to_owned(), options });
         }
+
         let mut statements = BTreeMap::new();
         for (index, range) in parsed.extension_range.iter().enumerate() {
             let path = step(path, 5, index);
@@ -160,32 +177,37 @@ impl Builder {
         Ok(Arc::new(message))
     }
 
+    /// Converts the field at `path`. A group takes its body out of `nested`, and a map its entry.
     fn field(
         &mut self,
         path: &[i32],
         parsed: &FieldDescriptorProto,
         nested: &mut Nested<'_>,
     ) -> Result<Field> {
-        let plain = |field: &FieldDescriptorProto| match field.r#type.and_then(Scalar::of) {
-            Some(scalar) => Type::Scalar(scalar),
-            None => Type::Named(field.type_name().to_owned()),
-        };
+        let plain =
+            |field: &FieldDescriptorProto| match field.r#type.and_then(Scalar::from_type_number) {
+                Some(scalar) => Type::Scalar(scalar),
+                None => Type::Named(field.type_name().to_owned()),
+            };
+        // The parser resolves no names, so only a map has the type `Message`.
         let kind = if parsed.r#type == Some(ParsedType::Group as i32) {
             nested.declared.remove(&self.statement_index(path)?).map(Type::Group)
         } else if parsed.r#type == Some(ParsedType::Message as i32) {
             nested.map_entries.next().and_then(|entry| {
                 let [key, value] = entry.field.as_slice() else { return None };
-                Some(Type::Map(Scalar::of(key.r#type?)?, Box::new(plain(value))))
+                Some(Type::Map(Scalar::from_type_number(key.r#type?)?, Box::new(plain(value))))
             })
         } else {
             Some(plain(parsed))
         };
         let name = parsed.name().to_owned();
         let Some(kind) = kind else { return invalid(format!("the field '{name}' has no type")) };
-        let oneof = parsed.oneof_index.filter(|_| !parsed.proto3_optional());
-        let label = Label::of(parsed.label, self.is_proto3, parsed.proto3_optional());
+
+        let oneof = if parsed.proto3_optional() { None } else { parsed.oneof_index };
+        let has_label = oneof.is_none() && !matches!(kind, Type::Map(..));
+        let label = Label::from_descriptor(parsed.label, self.is_proto3, parsed.proto3_optional());
         Ok(Field {
-            label: label.filter(|_| oneof.is_none() && !matches!(kind, Type::Map(..))),
+            label: if has_label { label } else { None },
             number: parsed.number(),
             oneof: oneof.and_then(|index| usize::try_from(index).ok()),
             options: field_options(
@@ -199,12 +221,14 @@ impl Builder {
         })
     }
 
+    /// The range at `path` as it was written: `5` and `5 to 5` are kept apart.
     fn range(&self, path: &[i32], first: i32, last: i32) -> Range {
         let text = self.span(path).and_then(|span| self.outline.skeleton.get(span));
         Range { first, last: text.is_some_and(|text| text.contains("to")).then_some(last) }
     }
 
-    /// Builds the `reserved` statements. The descriptor has their ranges in field `list`, and names in the next one.
+    /// Builds the `reserved` statements. The descriptor has their `ranges` in the field `list`, and
+    /// a number of `names` in the next field.
     fn reserved(
         &mut self,
         path: &[i32],
@@ -229,6 +253,8 @@ impl Builder {
         Ok(statements.into_values().collect())
     }
 
+    /// Converts the extensions in the field `list`, grouped by the `extend` block in which they
+    /// stand.
     fn extends(
         &mut self,
         path: &[i32],
@@ -249,6 +275,7 @@ impl Builder {
         Ok(extends)
     }
 
+    /// Converts the enums in the field `list` of the element at `path`.
     fn enums(
         &mut self,
         path: &[i32],
@@ -266,6 +293,7 @@ impl Builder {
                     options: take(&mut self.statement(&step(&path, 2, index))?.options),
                 });
             }
+
             let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end()));
             result.push(Arc::new(Enum {
                 name: parsed.name().to_owned(),
@@ -312,9 +340,13 @@ fn field_options(
             }
             ("json_name", _) | (_, Type::Scalar(Scalar::String)) => Literal::Text(text),
             (_, Type::Scalar(Scalar::Bytes)) => {
-                let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
-                let bytes = bytes.filter(|_| reading == Reading::Former);
-                Literal::Bytes(bytes.unwrap_or_else(|| text.into_bytes()))
+                // Confluent's registry reads each character up to U+00FF as one byte.
+                let bytes: Option<Vec<u8>> =
+                    text.chars().map(|letter| u8::try_from(letter).ok()).collect();
+                match bytes {
+                    Some(bytes) if reading == Reading::Former => Literal::Bytes(bytes),
+                    _ => Literal::Bytes(text.into_bytes()),
+                }
             }
             _ if !text.is_empty() && text.bytes().all(is_word_byte) => Literal::Word(text),
             _ => Literal::Text(text),

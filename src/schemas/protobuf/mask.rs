@@ -13,6 +13,7 @@ use crate::masking::{CUT_OFF, Misfit, Outcome, Output, TOO_DEEP};
 const ANY_URL: i32 = 1;
 const ANY_VALUE: i32 = 2;
 
+/// What happens to a field of a record.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Action {
     Drop,
@@ -42,12 +43,15 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// The action for the field `number`. Most messages number their fields from 1 without gaps, so
+    /// that position is tried before the search.
     fn action(&self, number: i32) -> Action {
         match self.fields.get(number as usize - 1) {
-            Some((own, action)) if *own == number => *action,
+            Some((field_number, action)) if *field_number == number => *action,
             _ => {
-                let found = self.fields.binary_search_by_key(&number, |(own, _)| *own);
-                found.map_or(Action::Drop, |at| self.fields[at].1)
+                let position =
+                    self.fields.binary_search_by_key(&number, |(field_number, _)| *field_number);
+                position.map_or(Action::Drop, |index| self.fields[index].1)
             }
         }
     }
@@ -59,6 +63,7 @@ pub(crate) struct ProtobufPlan {
     pub(super) positions: Vec<(usize, Vec<usize>)>,
     /// The fields that are hidden only because their bytes may be those of another message.
     pub(crate) ambiguous: BTreeSet<Place>,
+    /// The layout of each message by its full name, for the content of an `Any`.
     pub(super) by_name: HashMap<Vec<u8>, usize>,
     /// Whether any message of any version has a hidden field.
     pub(super) hides_any: bool,
@@ -76,6 +81,7 @@ impl ProtobufPlan {
         Ok((position.0, payload.ok_or("its message indexes name no message of its schema")?))
     }
 
+    /// Copies the message in `payload` to `out`, without the fields that `layout` hides or lacks.
     pub(crate) fn run(
         &self,
         layout: usize,
@@ -83,16 +89,20 @@ impl ProtobufPlan {
         out: Output<'_>,
     ) -> Result<Outcome, Misfit> {
         let start = out.bytes.len();
-        let own = &self.layouts[layout];
+        let outermost = &self.layouts[layout];
         let mut run =
             Run { plan: self, out, has_dropped: false, is_foreign: false, is_wary: false };
         run.message(layout, payload, 0)?;
-        if run.is_foreign && !own.suspects.is_empty() {
+
+        // An unknown number shows that the record may be another message than its indexes say. Mask
+        // it again, without the fields that such a message may hide.
+        if run.is_foreign && !outermost.suspects.is_empty() {
             run.out.bytes.truncate(start);
             run.is_wary = true;
             run.message(layout, payload, 0)?;
         }
-        let has_hidden = own.has_hidden || run.is_wary;
+
+        let has_hidden = outermost.has_hidden || run.is_wary;
         Ok(Outcome {
             is_changed: has_hidden || run.has_dropped,
             has_hidden,
@@ -125,6 +135,8 @@ struct Run<'a, 'o> {
 }
 
 impl Run<'_, '_> {
+    /// Masks one message by the layout with the index `layout`. Runs of fields that are kept are
+    /// copied in one piece.
     fn message(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
         if depth > VALUE_DEPTH_MAX {
             return Err(TOO_DEEP);
@@ -132,6 +144,7 @@ impl Run<'_, '_> {
         let plan = self.plan;
         let layout = &plan.layouts[layout];
         let packed = if layout.is_any { Some(plan.packed(bytes)?) } else { None };
+
         // `pending` begins at the first byte that is neither copied nor dropped.
         let mut input = Input(bytes);
         let mut pending = bytes;
@@ -149,11 +162,13 @@ impl Run<'_, '_> {
             {
                 continue;
             }
+
+            // This field changes, so copy all that precedes it.
             self.out.bytes.extend_from_slice(&pending[..pending.len() - before]);
             pending = input.0;
             let tag = u64::from(number.unsigned_abs()) << 3 | raw.wire_type();
             match (action, raw) {
-                (Action::Hash(tag, kind), raw) => self.hash(number, (tag, kind), raw)?,
+                (Action::Hash(tag, kind), raw) => self.hash(number, tag, kind, raw)?,
                 (Action::Enter(inner), Raw::Bytes(bytes)) => {
                     write_varint(tag, self.out.bytes);
                     self.with_length(inner, bytes, depth + 1)?;
@@ -173,38 +188,37 @@ impl Run<'_, '_> {
                 }
             }
         }
+
         self.out.bytes.extend_from_slice(pending);
         if layout.blank.is_empty() { Ok(()) } else { self.out.put_blank(&layout.blank) }
     }
 
     /// Appends a field with the pseudonym of its value. Packed numbers become a field each, which readers accept too.
-    fn hash(
-        &mut self,
-        number: i32,
-        (tag, kind): (usize, Scalar),
-        raw: Raw<'_>,
-    ) -> Result<(), Misfit> {
+    fn hash(&mut self, number: i32, tag: usize, kind: Scalar, raw: Raw<'_>) -> Result<(), Misfit> {
         let pseudonyms = &mut self.out.pseudonyms[tag];
-        let mut of = |value: i128| pseudonyms.number(value).cast_unsigned();
+        let mut pseudonym = |value: i128| pseudonyms.number(value).cast_unsigned();
         let text;
         let hashed = match (kind, raw) {
             (Scalar::String | Scalar::Bytes, Raw::Bytes(value)) => {
                 text = pseudonyms.text(value);
                 Raw::Bytes(&text)
             }
-            (Scalar::Int64, Raw::Varint(bits)) => Raw::Varint(of(bits.cast_signed().into())),
-            (Scalar::Uint64, Raw::Varint(bits)) => Raw::Varint(of(bits.into())),
+            (Scalar::Int64, Raw::Varint(bits)) => Raw::Varint(pseudonym(bits.cast_signed().into())),
+            (Scalar::Uint64, Raw::Varint(bits)) => Raw::Varint(pseudonym(bits.into())),
             (Scalar::Sint64, Raw::Varint(bits)) => {
-                Raw::Varint(of(i128::from(bits >> 1) ^ -i128::from(bits & 1)) << 1)
+                Raw::Varint(pseudonym(i128::from(bits >> 1) ^ -i128::from(bits & 1)) << 1)
             }
-            (Scalar::Fixed64, Raw::Fixed64(bits)) => Raw::Fixed64(of(bits.into())),
-            (Scalar::Sfixed64, Raw::Fixed64(bits)) => Raw::Fixed64(of(bits.cast_signed().into())),
+            (Scalar::Fixed64, Raw::Fixed64(bits)) => Raw::Fixed64(pseudonym(bits.into())),
+            (Scalar::Sfixed64, Raw::Fixed64(bits)) => {
+                Raw::Fixed64(pseudonym(bits.cast_signed().into()))
+            }
             (_, Raw::Bytes(packed)) => {
                 let mut input = Input(packed);
                 while !input.0.is_empty() {
                     self.hash(
                         number,
-                        (tag, kind),
+                        tag,
+                        kind,
                         input.bare(Raw::zero(kind).wire_type()).map_err(|_| CUT_OFF)?,
                     )?;
                 }
@@ -212,6 +226,7 @@ impl Run<'_, '_> {
             }
             _ => return Err("a field has another wire type than its schema"),
         };
+
         hashed.put(number, self.out.bytes);
         self.out.put_blank(&[])
     }
@@ -219,6 +234,7 @@ impl Run<'_, '_> {
     /// Appends a message behind its length, in the shortest form: a longer one would tell the former length.
     fn with_length(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
         let start = self.out.bytes.len();
+        // Most lengths take one byte.
         self.out.bytes.push(0);
         self.message(layout, bytes, depth)?;
         let out = &mut *self.out.bytes;
@@ -226,6 +242,7 @@ impl Run<'_, '_> {
         match end - start - 1 {
             length @ ..0x80 => out[start] = length as u8,
             length => {
+                // Encode the length at the end, move the message up, and put the length in front.
                 write_varint(length as u64, out);
                 let mut digits = [0; 10];
                 let count = out.len() - end;

@@ -85,6 +85,8 @@ pub(super) struct ProtobufSchema {
 }
 
 impl ProtobufSchema {
+    /// Parses a `.proto` text or a base64 descriptor, with its references. A new schema, which is
+    /// parsed strictly, also gets the checks of `check`.
     pub(super) fn parse(
         text: &str,
         references: &[Reference<'_>],
@@ -107,6 +109,7 @@ impl ProtobufSchema {
             files.insert((*name).to_owned(), file);
         }
         names.add(&file)?;
+
         let canonical = print::file(&file, Extensions::Keep);
         let is_descriptor = descriptor(text).is_some();
         let may_differ =
@@ -132,14 +135,21 @@ impl ProtobufSchema {
         self.is_descriptor
     }
 
+    /// Returns the text that Confluent's registry would store, if that differs from this
+    /// registry's.
     pub(super) fn former_text(&self, is_normalized: bool) -> Option<String> {
-        let former =
-            self.source.as_ref().map(|text| read(text, Strictness::Lenient, Reading::Former));
-        let file = former.transpose().ok()?.map_or_else(|| self.file.clone(), Arc::new);
-        if !is_normalized {
-            return Some(print::former(&file)).filter(|former| *former != self.canonical);
+        let file = match &self.source {
+            Some(text) => Arc::new(read(text, Strictness::Lenient, Reading::Former).ok()?),
+            None => self.file.clone(),
+        };
+
+        if is_normalized {
+            let former = print::former(&self.normal_form(&file)?);
+            (former != self.normalized()).then_some(former)
+        } else {
+            let former = print::former(&file);
+            (former != self.canonical).then_some(former)
         }
-        Some(print::former(&self.normal_form(&file)?)).filter(|former| *former != self.normalized())
     }
 
     pub(super) fn normalized_descriptor(&self) -> Option<String> {
@@ -153,7 +163,9 @@ impl ProtobufSchema {
             return Some(normalize::file(file, self.package()));
         }
         let mut names = Names::new();
-        self.ordered.iter().chain([file]).try_for_each(|one| names.add(one)).ok()?;
+        for added in self.ordered.iter().chain([file]) {
+            names.add(added).ok()?;
+        }
         Some(normalize::file(file, names.root().child(&file.package)))
     }
 
@@ -190,6 +202,7 @@ impl ProtobufSchema {
             "" => name,
             package => name.strip_prefix(package)?.strip_prefix('.')?,
         };
+
         let mut messages = &file.messages;
         let mut indexes = Vec::new();
         for part in name.split('.') {
@@ -250,12 +263,14 @@ impl ProtobufSchema {
         imported.unwrap_or_else(|| (file, self.package()))
     }
 
+    /// The message that a record's `indexes` name. No indexes mean the first message.
     fn message_at(&self, indexes: &[i32]) -> Result<Scope<'_>> {
         let (file, mut scope) = self.records();
         let mut messages = &file.messages;
         let indexes = if indexes.is_empty() { &[0] } else { indexes };
         for index in indexes {
-            let Some(message) = usize::try_from(*index).ok().and_then(|at| messages.get(at)) else {
+            let Some(message) = usize::try_from(*index).ok().and_then(|index| messages.get(index))
+            else {
                 let shown = &indexes[..indexes.len().min(outline::NESTING_MAX)];
                 return invalid(format!("the schema has no message with the indexes {shown:?}"));
             };

@@ -15,6 +15,7 @@ const FULL_NAME_BYTES_MAX: usize = 512;
 const PACKAGE_PARTS_MAX: usize = 20;
 const ROOT: usize = 0;
 
+/// The tree of scopes, as a list of nodes. The root is first.
 #[derive(Debug)]
 pub(super) struct Names(Vec<Node>);
 
@@ -62,6 +63,7 @@ impl Names {
         self.add_all(file, package, &file.messages, &file.enums, &file.extends)
     }
 
+    /// Adds the extensions, enums and messages that are declared in the node `scope`.
     fn add_all(
         &mut self,
         file: &Arc<File>,
@@ -99,6 +101,7 @@ impl Names {
         self.add_all(file, node, &message.messages, &message.enums, &message.extends)
     }
 
+    /// Returns the child `name` of the node `parent`, and creates it if necessary.
     fn enter(&mut self, parent: usize, name: &str) -> Result<usize> {
         let full_name_bytes =
             self.0[parent].full_name_bytes + usize::from(parent != ROOT) + name.len();
@@ -243,7 +246,7 @@ impl<'a> Scope<'a> {
         };
         let search = |innermost: Self| {
             std::iter::successors(Some(innermost), |scope| scope.parent())
-                .find_map(|scope| scope.find(name).filter(|found| fits(found.node())))
+                .find_map(|scope| scope.find(name).filter(|scope| fits(scope.node())))
         };
         search(innermost).or_else(|| {
             let mut bundled = self.names.bundled_root();
@@ -261,15 +264,15 @@ impl<'a> Scope<'a> {
     }
 
     pub(super) fn kind(self, written: &Type) -> Kind {
-        let found = match written {
+        let resolved = match written {
             Type::Scalar(scalar) => return Kind::Scalar(*scalar),
             Type::Map(_, value) => return self.kind(value),
             Type::Named(name) => self.resolve_type(name),
             Type::Group(body) => self.resolve_type(&body.name),
         };
-        match found {
-            Some(found) if found.enumeration().is_some() => Kind::Enum(found.id),
-            Some(found) => Kind::Message(found.id),
+        match resolved {
+            Some(resolved) if resolved.enumeration().is_some() => Kind::Enum(resolved.id),
+            Some(resolved) => Kind::Message(resolved.id),
             None => Kind::Unknown,
         }
     }

@@ -12,6 +12,7 @@ use super::tree::{
     Oneof, Range, Reserved, Service, Setting, Syntax, Type, camel_case,
 };
 
+/// Returns the normal form of `file`, whose names are resolved from `package`.
 pub(super) fn file(file: &File, package: Scope<'_>) -> File {
     let sorted = |paths: &[String]| {
         let mut paths = paths.to_vec();
@@ -37,9 +38,12 @@ fn messages(scope: Scope<'_>, declared: &[Arc<Message>]) -> Vec<Arc<Message>> {
     kept.map(|declared| message(scope.child(&declared.name), declared)).collect()
 }
 
+/// Normalizes a message: sorts its fields, oneofs and extension ranges, and drops its map entries.
 fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
-    let mut fields: Vec<Field> = declared.fields.iter().map(|own| field(scope, own)).collect();
+    let mut fields: Vec<Field> =
+        declared.fields.iter().map(|declared_field| field(scope, declared_field)).collect();
     fields.sort_by_key(|field| field.number);
+
     // Oneofs are sorted by their lowest field numbers.
     let mut oneofs = Vec::new();
     let mut places = HashMap::new();
@@ -51,6 +55,7 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
             oneofs.len() - 1
         });
     }
+
     let mut extension_ranges = Vec::new();
     for statement in &declared.extension_ranges {
         extension_ranges.extend(statement.ranges.iter().map(|range| ExtensionRanges {
@@ -59,6 +64,7 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
         }));
     }
     extension_ranges.sort_by_key(|statement| statement.ranges.first().copied());
+
     Arc::new(Message {
         name: declared.name.clone(),
         options: options(scope, &declared.options),
@@ -72,6 +78,8 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
     })
 }
 
+/// Normalizes a field: qualifies its type, writes a map as `map<>`, and drops a redundant
+/// `json_name`.
 fn field(scope: Scope<'_>, declared: &Field) -> Field {
     let shape = scope.shape(declared);
     let value = match (shape.written, shape.kind) {
@@ -81,6 +89,7 @@ fn field(scope: Scope<'_>, declared: &Field) -> Field {
         }
         (written, _) => written.clone(),
     };
+
     let mut options = options(scope, &declared.options);
     let usual = camel_case(&declared.name);
     options.retain(|setting| !setting.is("json_name") || setting.value.as_str() != Some(&usual));
@@ -106,9 +115,10 @@ fn reserved(statements: &[Vec<Reserved>]) -> Vec<Vec<Reserved>> {
 pub(super) fn qualified(scope: Scope<'_>, name: &str) -> String {
     scope
         .resolve_type(name)
-        .map_or_else(|| name.to_owned(), |found| format!(".{}", found.full_name()))
+        .map_or_else(|| name.to_owned(), |resolved| format!(".{}", resolved.full_name()))
 }
 
+/// Merges the `extend` blocks for the same message, and sorts their fields.
 fn extends(scope: Scope<'_>, declared: &[Extend]) -> Vec<Extend> {
     let mut extends = Vec::new();
     let mut places = HashMap::new();
@@ -117,7 +127,9 @@ fn extends(scope: Scope<'_>, declared: &[Extend]) -> Vec<Extend> {
             extends.push(Extend { target: target.clone(), fields: Vec::new() });
             extends.len() - 1
         });
-        extends[place].fields.extend(extend.fields.iter().map(|own| field(scope, own)));
+        extends[place]
+            .fields
+            .extend(extend.fields.iter().map(|declared_field| field(scope, declared_field)));
     }
     for extend in &mut extends {
         extend.fields.sort_by_key(|field| field.number);
@@ -168,23 +180,28 @@ pub(super) fn options(scope: Scope<'_>, declared: &[Setting]) -> Vec<Setting> {
     let mut result = Vec::new();
     let mut parts: HashMap<String, (Scope<'_>, Vec<Literal>)> = HashMap::new();
     for setting in declared {
-        let found = setting.is_extension.then(|| scope.resolve_extension(&setting.name)).flatten();
-        let Some(found) = found else {
+        let declaration =
+            if setting.is_extension { scope.resolve_extension(&setting.name) } else { None };
+        let Some(declaration) = declaration else {
             result.push(Setting { value: literal(scope, &setting.value), ..setting.clone() });
             continue;
         };
+
+        // `(a).b.c = 1` becomes `(a) = { b: { c: 1 } }`.
         let nest = |value: Literal, part: &String| {
             Literal::Map(vec![(part.replace('(', "[").replace(')', "]"), value)])
         };
         let value = literal(scope, &setting.path.iter().rev().fold(setting.value.clone(), nest));
-        if found.extension().is_some_and(Field::is_repeated) {
-            result.push(extension(found.full_name(), value));
+        if declaration.extension().is_some_and(Field::is_repeated) {
+            result.push(extension(declaration.full_name(), value));
         } else {
-            parts.entry(found.full_name()).or_insert((found, Vec::new())).1.push(value);
+            parts.entry(declaration.full_name()).or_insert((declaration, Vec::new())).1.push(value);
         }
     }
-    for (name, (found, values)) in parts {
-        let kind = found.extension().map_or(Kind::Unknown, |field| found.kind(&field.kind));
+
+    for (name, (declaration, values)) in parts {
+        let kind =
+            declaration.extension().map_or(Kind::Unknown, |field| declaration.kind(&field.kind));
         result.push(extension(name, merge_single(scope, kind, values)));
     }
     result.sort_by(|left, right| left.name.cmp(&right.name));
@@ -207,6 +224,7 @@ fn merge_single(scope: Scope<'_>, kind: Kind, mut values: Vec<Literal>) -> Liter
             by_key.entry(key).or_default().push(value);
         }
     }
+
     let merge = |(key, values): (String, Vec<Literal>)| {
         let column = match kind {
             Kind::Message(id) => scope.at(id).table().column_named(&key),
@@ -233,6 +251,8 @@ fn single_or_list(elements: Vec<Literal>) -> Literal {
     <[Literal; 1]>::try_from(elements).map_or_else(Literal::List, |[single]| single)
 }
 
+/// Normalizes an option's value: its numbers, and in a map the order of keys and the names of
+/// extensions. Keys with an empty list are dropped.
 fn literal(scope: Scope<'_>, value: &Literal) -> Literal {
     match value {
         Literal::Word(word) => Literal::Word(number(word).unwrap_or_else(|| word.clone())),
@@ -244,9 +264,11 @@ fn literal(scope: Scope<'_>, value: &Literal) -> Literal {
             let mut sorted = BTreeMap::new();
             for (key, value) in entries.iter().filter(|(_, value)| !value.elements().is_empty()) {
                 let name = key.strip_prefix('[').and_then(|key| key.strip_suffix(']'));
-                let found = name.and_then(|name| scope.resolve_extension(name));
-                let key =
-                    found.map_or_else(|| key.clone(), |found| format!("[{}]", found.full_name()));
+                let extension = name.and_then(|name| scope.resolve_extension(name));
+                let key = extension.map_or_else(
+                    || key.clone(),
+                    |extension| format!("[{}]", extension.full_name()),
+                );
                 let elements = value.elements().iter().map(|element| literal(scope, element));
                 sorted.entry(key).or_insert_with(|| single_or_list(elements.collect()));
             }
@@ -261,6 +283,7 @@ pub(super) fn number(word: &str) -> Option<String> {
     if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
         return None;
     }
+
     let whole = match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
         Some(hex) => u64::from_str_radix(hex, 16),
         None => u64::from_str_radix(digits, if digits.starts_with('0') { 8 } else { 10 }),
@@ -268,6 +291,7 @@ pub(super) fn number(word: &str) -> Option<String> {
     if let Ok(whole) = whole {
         return Some((sign * i128::from(whole)).to_string());
     }
+
     let float: f64 = word.strip_suffix(['f', 'F']).unwrap_or(word).parse().ok()?;
     match float.abs() {
         0.0 => Some("0".to_owned()),

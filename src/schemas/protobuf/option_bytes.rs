@@ -47,15 +47,18 @@ impl Owner {
     }
 }
 
+/// Decodes the serialized options of a declaration of the kind `owner`.
 pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
     let mut options = Vec::new();
     if bytes.is_empty() {
         return Ok(options);
     }
+
     let (message, meta) = owner.declarations();
     for (name, value) in read_entries(message, bytes)? {
         options.extend(value.elements().iter().map(|value| Setting::plain(&name, value.clone())));
     }
+
     if let Some(name) = meta {
         let bytes = Fields::read(bytes)?.merged(META);
         let entries = read_entries(bundled::scope("confluent.Meta"), &bytes)?;
@@ -91,6 +94,7 @@ fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal
     Ok(entries)
 }
 
+/// Decodes one value of an option's field; `None` if it has no form as a literal.
 fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Option<Literal>> {
     if column.key.is_some() {
         let fields = Fields::read(raw.bytes())?;
@@ -105,6 +109,7 @@ fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Optio
         entry.rotate_left(usize::from(is_reversed));
         return Ok(Some(Literal::Map(entry)));
     }
+
     Ok(match column.kind {
         Kind::Scalar(Scalar::String) => Some(Literal::Text(wire::text(raw)?)),
         Kind::Scalar(Scalar::Bool) => Some(Literal::Word((raw.bits() != 0).to_string())),
@@ -140,14 +145,21 @@ pub(super) fn write(owner: Owner, scope: Scope<'_>, options: &[Setting]) -> Vec<
 fn write_message(message: Scope<'_>, value: &Literal) -> Vec<u8> {
     let mut out = Vec::new();
     if let Literal::Map(entries) = value {
-        entries.iter().for_each(|(name, value)| write_entry(message, name, value, &mut out));
+        for (name, value) in entries {
+            write_entry(message, name, value, &mut out);
+        }
     }
     out
 }
 
+/// Appends the field `name` of an options message, once for each element of `value`. Unknown
+/// fields, and values that do not fit their field, are left out.
 fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8>) {
-    let column = message.table().column_named(name);
-    let Some(column) = column.filter(|_| !UNKNOWN_TO_CONFLUENT.contains(&name)) else { return };
+    let Some(column) = message.table().column_named(name) else { return };
+    if UNKNOWN_TO_CONFLUENT.contains(&name) {
+        return;
+    }
+
     for value in value.elements() {
         let mut bytes = Vec::new();
         let raw = match (column.kind, value.as_str()) {

@@ -40,6 +40,8 @@ pub(super) struct Statement {
     is_oneof: bool,
 }
 
+/// Reads the statements of `text`. For a stored schema it also repairs what other registries
+/// accept: empty oneofs, and `optional` within a oneof.
 pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<Outline> {
     let elements_max =
         if strictness == Strictness::Strict { ELEMENTS_MAX } else { 2 * ELEMENTS_MAX };
@@ -49,9 +51,10 @@ pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Resu
         outline: Outline::default(),
         blocks: Vec::new(),
     };
+
     let is_lenient = strictness == Strictness::Lenient;
     while let Some(byte) = reader.cursor.peek()? {
-        let start = reader.cursor.at;
+        let start = reader.cursor.position;
         reader.cursor.count()?;
         if byte == b'}' && is_lenient && reader.drop_empty_oneof() {
             continue;
@@ -63,18 +66,19 @@ pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Resu
             }
             continue;
         }
+
         match reader.cursor.word()? {
             "option" => reader.option()?,
             // Skips `optional` in a oneof: some clients print both the label and proto3's synthetic oneof.
             "optional" if is_lenient && reader.open_oneof().is_some() => {}
             "edition" if reader.outline.statements.is_empty() => {
-                reader.cursor.at = start;
+                reader.cursor.position = start;
                 return reader.cursor.fail(
                     "a text with an edition cannot be registered: register its descriptor, or use proto2 or proto3",
                 );
             }
             keyword => {
-                reader.cursor.at = start;
+                reader.cursor.position = start;
                 reader.statement(keyword)?;
             }
         }
@@ -91,16 +95,19 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Puts `token` into the skeleton at the offset `start`, after blanks for all that was
+    /// stripped.
     fn put(&mut self, start: usize, token: &str) {
         let skeleton = &mut self.outline.skeleton;
         skeleton.extend(std::iter::repeat_n(' ', start.saturating_sub(skeleton.len())));
         skeleton.push_str(token);
     }
 
+    /// Copies the one byte at the cursor into the skeleton.
     fn keep_sign(&mut self) {
         let text = self.text;
-        let start = self.cursor.at;
-        self.cursor.at += 1;
+        let start = self.cursor.position;
+        self.cursor.position += 1;
         self.put(start, &text[start..=start]);
     }
 
@@ -116,7 +123,7 @@ impl Reader<'_> {
         self.outline.skeleton.truncate(self.outline.statements[block].start);
         self.outline.statements.pop();
         self.blocks.pop();
-        self.cursor.at += 1;
+        self.cursor.position += 1;
         true
     }
 
@@ -129,21 +136,23 @@ impl Reader<'_> {
         self.cursor.require(b';')
     }
 
-    /// Reads up to the semicolon or the brace.
+    /// Reads a statement that begins with `keyword`, up to its semicolon or its opening brace. Its
+    /// words and signs go into the skeleton, and its options and strings into a new [`Statement`].
     fn statement(&mut self, keyword: &str) -> Result<()> {
         let parent = self.blocks.last().copied();
         let mut statement = Statement {
-            start: self.cursor.at,
+            start: self.cursor.position,
             parent,
             is_oneof: keyword == "oneof",
             ..Statement::default()
         };
+        // `bytes` is the size of the declaration since its last comma.
         let mut bytes = 0;
         let mut commas = 0;
         let mut may_have_options = false;
         loop {
             let next = self.cursor.peek()?;
-            let start = self.cursor.at;
+            let start = self.cursor.position;
             match next {
                 None | Some(b'}') => break,
                 Some(sign @ (b';' | b'{')) => {
@@ -158,7 +167,7 @@ impl Reader<'_> {
                 Some(b',') => {
                     self.cursor.count()?;
                     bytes = 0;
-                    commas = commas + 1;
+                    commas += 1;
                     self.keep_sign();
                 }
                 Some(b'(' | b')' | b'<' | b'>' | b'=') => self.keep_sign(),
@@ -171,6 +180,7 @@ impl Reader<'_> {
                 }
                 Some(_) => return self.cursor.unexpected("a name, a number or ';'"),
             }
+
             bytes += 1;
             if bytes > DECLARATION_BYTES_MAX {
                 let message =
@@ -178,6 +188,7 @@ impl Reader<'_> {
                 return self.cursor.fail(&message);
             }
         }
+
         // One extra level, since the innermost message may hold an enum or a oneof. `protox-parse` limits messages.
         if self.blocks.len() > NESTING_MAX + 1 {
             return self.cursor.fail(&format!("messages are nested more than {NESTING_MAX} deep"));
@@ -188,12 +199,12 @@ impl Reader<'_> {
 
     /// Reads a string literal. `protox-parse` gets a short placeholder instead, except in `syntax`.
     fn string(&mut self, keyword: &str) -> Result<String> {
-        let start = self.cursor.at;
+        let start = self.cursor.position;
         let string = self.cursor.string()?;
         match (keyword, string.as_str()) {
             ("syntax", "proto2" | "proto3") => self.put(start, &format!("\"{string}\"")),
             ("syntax", _) => {
-                self.cursor.at = start;
+                self.cursor.position = start;
                 return self.cursor.fail("the syntax must be \"proto2\" or \"proto3\"");
             }
             (_, "") => self.put(start, "\"\""),
@@ -202,13 +213,14 @@ impl Reader<'_> {
         Ok(string)
     }
 
+    /// Reads the options in square brackets at the end of a statement that has had `commas` commas.
     fn brackets(&mut self, commas: usize) -> Result<Vec<Setting>> {
         if commas >= RANGES_WITH_OPTIONS_MAX {
             let message =
                 format!("at most {RANGES_WITH_OPTIONS_MAX} ranges can share their options");
             return self.cursor.fail(&message);
         }
-        self.cursor.at += 1;
+        self.cursor.position += 1;
         let mut options = Vec::new();
         loop {
             self.cursor.count()?;

@@ -28,12 +28,12 @@ enum Spelling {
 }
 
 pub(super) fn file(file: &File, extensions: Extensions) -> String {
-    spelled(file, extensions, Spelling::Valid)
+    print_file(file, extensions, Spelling::Valid)
 }
 
 /// Prints a normalized file, whose enum constants are sorted.
 pub(super) fn normalized(file: &File) -> String {
-    spelled(
+    print_file(
         file,
         Extensions::Keep,
         if file.is_proto3() { Spelling::ZeroFirst } else { Spelling::Valid },
@@ -42,10 +42,11 @@ pub(super) fn normalized(file: &File) -> String {
 
 /// Prints the file exactly as Confluent's registry does, even where `protoc` would refuse the text.
 pub(super) fn former(file: &File) -> String {
-    spelled(file, Extensions::Keep, Spelling::Former)
+    print_file(file, Extensions::Keep, Spelling::Former)
 }
 
-fn spelled(file: &File, extensions: Extensions, spelling: Spelling) -> String {
+/// Prints a whole file, with its parts in the order in which Confluent's registry prints them.
+fn print_file(file: &File, extensions: Extensions, spelling: Spelling) -> String {
     let mut printer = Printer { out: String::new(), depth: 0, extensions, spelling };
     if let Some(syntax) = file.syntax {
         printer.put(&format!("syntax = \"{}\";\n", syntax.name()));
@@ -53,6 +54,7 @@ fn spelled(file: &File, extensions: Extensions, spelling: Spelling) -> String {
     if !file.package.is_empty() {
         printer.put(&format!("package {};\n", file.package));
     }
+
     let imports = file
         .imports
         .iter()
@@ -61,6 +63,7 @@ fn spelled(file: &File, extensions: Extensions, spelling: Spelling) -> String {
     printer.section(0, imports, |printer, (kind, path)| {
         printer.put(&format!("import {kind}{};\n", quoted(path)));
     });
+
     printer.section(0, printer.shown(&file.options), Printer::option);
     printer.types(0, &file.messages, &file.enums);
     if extensions == Extensions::Keep {
@@ -92,7 +95,8 @@ impl Printer {
         self.depth -= levels;
     }
 
-    /// Prints a line break and the items, if there are any.
+    /// Prints a line break and then the items, indented by `levels`. Prints nothing if there are no
+    /// items.
     fn section<T>(
         &mut self,
         levels: usize,
@@ -146,15 +150,18 @@ impl Printer {
         });
     }
 
+    /// Prints the braces of a message or a group with their content. Plain fields come before the
+    /// oneofs, and groups after them.
     fn body(&mut self, message: &Message) {
-        let outside = |is_group: bool| {
+        let fields_outside_oneofs = |is_group: bool| {
             let fields = message.fields.iter().filter(|field| field.oneof.is_none());
             fields.filter(move |field| field.group().is_some() == is_group)
         };
         self.put(" {");
         self.section(1, &message.reserved, |printer, reserved| printer.reserved(reserved));
         self.section(1, self.shown(&message.options), Self::option);
-        self.section(1, outside(false), Self::field);
+        self.section(1, fields_outside_oneofs(false), Self::field);
+
         let oneofs = message
             .oneofs
             .iter()
@@ -169,7 +176,8 @@ impl Printer {
             printer.section(1, groups, Self::field);
             printer.put("}\n");
         });
-        self.section(1, outside(true), Self::field);
+
+        self.section(1, fields_outside_oneofs(true), Self::field);
         if self.extensions == Extensions::Keep {
             self.section(1, &message.extension_ranges, |printer, statement| {
                 let ranges: Vec<String> = statement.ranges.iter().copied().map(range).collect();
@@ -224,8 +232,12 @@ impl Printer {
             self.put("\n");
         }
         self.indented(1, |printer| {
-            reserved.iter().for_each(|entries| printer.reserved(entries));
-            printer.shown(options).into_iter().for_each(|setting| printer.option(setting));
+            for entries in reserved {
+                printer.reserved(entries);
+            }
+            for setting in printer.shown(options) {
+                printer.option(setting);
+            }
             for constant in constants {
                 printer.put(&format!("{} = {}", constant.name, constant.number));
                 printer.options_in_brackets(&constant.options);
@@ -256,6 +268,8 @@ impl Printer {
         self.put("}\n");
     }
 
+    /// The options that are printed: all, or with `Extensions::Ignore` all but foreign custom
+    /// options.
     fn shown<'a>(&self, options: &'a [Setting]) -> Vec<&'a Setting> {
         let is_custom =
             |setting: &Setting| setting.is_extension && !setting.name.starts_with("confluent.");
@@ -293,6 +307,7 @@ impl Printer {
         }
     }
 
+    /// Prints the value of an option in the printer's spelling.
     fn literal(&mut self, value: &Literal) {
         match value {
             Literal::Word(word) if self.spelling != Spelling::Former && is_beyond_64_bits(word) => {

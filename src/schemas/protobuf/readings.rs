@@ -1,11 +1,15 @@
-//! The messages that the bytes of a record may be.
+//! Finds all the messages that the bytes of a Protobuf record may be.
 //!
-//! A serializer takes the schema id from the registry, but the message indexes and the bytes from the class that it
-//! was compiled with. So the indexes may count in any version, with or without the entries of maps. A field passes
-//! only if its number is harmless in each message that they can name.
+//! A serializer takes the schema id from the registry, but the message indexes and the bytes from
+//! the generated code that it was compiled with. So the indexes may refer to any version, and may
+//! or may not count the entries of maps. A field passes only if its number is harmless in each
+//! message that the indexes can name. The messages besides the one in the record's own version are
+//! called its rivals.
 //!
-//! A number that no version has shows a class that is not registered, whose indexes may count in any way. Then the
-//! record may be any message beside the named one.
+//! A number that no version has shows generated code that is not registered, whose indexes may
+//! count in any way. Then the record may be any message that is declared beside the named one.
+//!
+//! A class, in this file, is one message in all its versions: see [`Traced::classes`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -23,48 +27,77 @@ pub(super) type Classes = BTreeSet<usize>;
 struct Class {
     /// Whether every number is hidden.
     is_opaque: bool,
-    /// For each number, whether it is hidden, and the messages that it holds.
-    numbers: BTreeMap<i32, (bool, Classes)>,
+    numbers: BTreeMap<i32, NumberUse>,
+    /// The classes that have a field of this class.
     holders: Vec<usize>,
     /// Whether it has a hidden field at any depth.
     may_hide: bool,
 }
 
-/// The messages of all versions: those that may hide a field, and the others.
-pub(crate) struct Catalog(HashMap<usize, Class>, HashMap<usize, Class>);
+/// What a field number stands for in the versions of a message.
+#[derive(Default)]
+struct NumberUse {
+    /// Whether any version hides it.
+    is_hidden: bool,
+    /// The messages that it holds in any version.
+    held: Classes,
+}
+
+/// The messages of all versions, by their class.
+pub(crate) struct Catalog {
+    /// The messages that have a hidden field at any depth.
+    hiding: HashMap<usize, Class>,
+    others: HashMap<usize, Class>,
+}
 
 impl Catalog {
+    /// Merges the versions of each message, and finds the messages that may hide a field. If
+    /// anything is hidden, an `Any` may hold it.
     pub(crate) fn new(outlines: &[Outline], traced: &Traced) -> Self {
-        let mut all = HashMap::<usize, Class>::new();
-        let mut left = Vec::new();
+        let mut by_class = HashMap::<usize, Class>::new();
+        let mut to_mark = Vec::new();
         let has_hidden = traced.places.iter().any(|places| !places.is_empty());
         for ((outline, classes), places) in outlines.iter().zip(&traced.classes).zip(&traced.places)
         {
-            for (owner, record) in outline.0.iter().enumerate().filter(|it| !it.1.is_leaf) {
+            for (owner, record) in
+                outline.0.iter().enumerate().filter(|(_, record)| !record.is_leaf)
+            {
                 let class = classes[owner];
                 if record.is_tagged || (has_hidden && record.names.iter().any(|name| name == ANY)) {
-                    all.entry(class).or_default().is_opaque = true;
-                    left.push(class);
+                    by_class.entry(class).or_default().is_opaque = true;
+                    to_mark.push(class);
                 }
+
                 for (index, field) in record.fields.iter().enumerate() {
                     let Some(number) = field.number else { continue };
-                    let known = all.entry(class).or_default().numbers.entry(number).or_default();
-                    known.0 |= places.contains(&(owner, index));
-                    left.extend(known.0.then_some(class));
-                    let held = field.holds.first().map(|held| classes[*held]);
-                    if let Some(held) = held.filter(|held| known.1.insert(*held)) {
-                        all.entry(held).or_default().holders.push(class);
+                    let usage =
+                        by_class.entry(class).or_default().numbers.entry(number).or_default();
+                    usage.is_hidden |= places.contains(&(owner, index));
+                    if usage.is_hidden {
+                        to_mark.push(class);
+                    }
+                    if let Some(held) = field.holds.first().map(|held| classes[*held])
+                        && usage.held.insert(held)
+                    {
+                        by_class.entry(held).or_default().holders.push(class);
                     }
                 }
             }
         }
-        while let Some(class) = left.pop() {
-            let class = all.entry(class).or_default();
+
+        // A message that holds a hiding message may hide something too.
+        while let Some(class) = to_mark.pop() {
+            let class = by_class.entry(class).or_default();
             class.may_hide = true;
-            left.append(&mut class.holders);
+            to_mark.append(&mut class.holders);
         }
-        let (hiding, others) = all.into_iter().partition(|(_, class)| class.may_hide);
-        Self(hiding, others)
+
+        let (hiding, others) = by_class.into_iter().partition(|(_, class)| class.may_hide);
+        Self { hiding, others }
+    }
+
+    fn may_hide(&self, class: usize) -> bool {
+        self.hiding.contains_key(&class)
     }
 }
 
@@ -74,7 +107,7 @@ pub(crate) struct Readings<'a> {
     pub(crate) outlines: &'a [Outline],
     pub(crate) traced: &'a Traced,
     pub(crate) version: usize,
-    /// The versions from which a producer's classes may come, with this one.
+    /// The versions from which a producer's generated code may come, including this one.
     pub(crate) peers: Vec<usize>,
 }
 
@@ -82,6 +115,7 @@ pub(crate) struct Readings<'a> {
 pub(super) struct Position {
     /// The message of the version itself.
     pub(super) message: usize,
+    /// The other messages with hidden fields that these indexes may name.
     pub(super) rivals: Classes,
     /// Its numbers under which a message beside it, in any version, may hide something.
     pub(super) suspects: Vec<i32>,
@@ -95,66 +129,81 @@ pub(crate) fn declared(record: &Record) -> &[usize] {
 }
 
 impl Readings<'_> {
-    /// Those of `classes` that may hide more than `message` does.
+    /// Returns those of `classes` that may hide a field, except for the class of `message` itself.
     pub(super) fn rivals(&self, message: usize, mut classes: Classes) -> Classes {
-        let own = self.traced.classes[self.version][message];
-        classes.retain(|class| *class != own && self.catalog.0.contains_key(class));
+        let own_class = self.traced.classes[self.version][message];
+        classes.retain(|class| *class != own_class && self.catalog.may_hide(*class));
         classes
     }
 
-    /// The messages with hidden fields that a number may hold. None if a reading hides the number itself.
+    /// Returns the messages with hidden fields that the field `number` may hold, in `message` or in
+    /// one of its `rivals`. Returns `None` if any of these hides the number itself.
     pub(super) fn held(&self, message: usize, rivals: &Classes, number: i32) -> Option<Classes> {
-        let own = self.traced.classes[self.version][message];
-        let mut found = Classes::new();
-        for id in rivals.iter().chain([&own]) {
-            let Some(class) = self.catalog.0.get(id) else { continue };
-            match class.numbers.get(&number) {
-                _ if class.is_opaque && *id != own => return None,
-                Some((true, _)) => return None,
-                Some((_, held)) => {
-                    found.extend(held.iter().filter(|it| self.catalog.0.contains_key(it)))
-                }
-                None => {}
+        let own_class = self.traced.classes[self.version][message];
+        let mut hiding_messages = Classes::new();
+        for id in rivals.iter().chain([&own_class]) {
+            let Some(class) = self.catalog.hiding.get(id) else { continue };
+            if class.is_opaque && *id != own_class {
+                return None;
             }
+            let Some(usage) = class.numbers.get(&number) else { continue };
+            if usage.is_hidden {
+                return None;
+            }
+            hiding_messages.extend(usage.held.iter().filter(|held| self.catalog.may_hide(**held)));
         }
-        Some(found)
+        Some(hiding_messages)
     }
 
     /// The numbers that any version of a message has.
     pub(super) fn numbers(&self, message: usize) -> impl Iterator<Item = i32> {
-        let (own, Catalog(hiding, others)) =
-            (self.traced.classes[self.version][message], self.catalog);
-        hiding.get(&own).or(others.get(&own)).into_iter().flat_map(|it| it.numbers.keys().copied())
+        let id = self.traced.classes[self.version][message];
+        let Catalog { hiding, others } = self.catalog;
+        hiding
+            .get(&id)
+            .or(others.get(&id))
+            .into_iter()
+            .flat_map(|class| class.numbers.keys().copied())
     }
 
-    /// For each number, the messages declared in `outers` that may hide something under it. 0 stands for all numbers.
+    /// Returns, for each field number, the messages that may hide something under it, among those
+    /// declared in `outers`. The number 0 stands for all numbers. `outers` has pairs of a version
+    /// and a message or file in it.
     fn hiders(
         &self,
         outers: &BTreeSet<(usize, usize)>,
         work: &mut Work,
     ) -> Result<BTreeMap<i32, Classes>, SchemaError> {
         let beside = outers.iter().flat_map(|&(version, outer)| {
-            let all = declared(&self.outlines[version].0[outer]).iter();
-            all.map(move |at| self.traced.classes[version][*at])
+            declared(&self.outlines[version].0[outer])
+                .iter()
+                .map(move |message| self.traced.classes[version][*message])
         });
-        let mut found = BTreeMap::<i32, Classes>::new();
+
+        let mut hiders = BTreeMap::<i32, Classes>::new();
         for id in beside.collect::<Classes>() {
-            let Some(class) = self.catalog.0.get(&id) else { continue };
+            let Some(class) = self.catalog.hiding.get(&id) else { continue };
             work.spend(8 * class.numbers.len())?;
-            let hides = |held: &Classes| held.iter().any(|it| self.catalog.0.contains_key(it));
-            let numbers =
-                class.numbers.iter().filter(|(_, (is_hidden, held))| *is_hidden || hides(held));
-            for number in numbers.map(|(number, _)| *number).chain(class.is_opaque.then_some(0)) {
-                found.entry(number).or_default().insert(id);
+            for (number, usage) in &class.numbers {
+                if usage.is_hidden || usage.held.iter().any(|held| self.catalog.may_hide(*held)) {
+                    hiders.entry(*number).or_default().insert(id);
+                }
+            }
+            if class.is_opaque {
+                hiders.entry(0).or_default().insert(id);
             }
         }
-        Ok(found)
+        Ok(hiders)
     }
 
-    /// The tree of all message indexes. Its first position is the file.
+    /// Builds the tree of all message indexes that a record of this version may have, breadth
+    /// first. Its first position is the file.
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);
         let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
+
+        // Each entry becomes the position with the same index. It has the message of this version,
+        // the messages of all peers that the same indexes may mean, and the suspect numbers.
         let mut open = vec![(file(self.version).1, files, Vec::new())];
         let mut positions = Vec::new();
         while let Some((message, meant, suspects)) =
@@ -162,30 +211,32 @@ impl Readings<'_> {
         {
             let record = &self.outlines[self.version].0[message];
             let first = open.len();
-            let own = declared(record);
+            let nested = declared(record);
             let hiders = self.hiders(&meant, work)?;
-            for index in (0..own.len() + record.implied).filter(|_| !own.is_empty()) {
-                let mut inner = BTreeSet::new();
-                for &(version, outer) in &meant {
-                    let outer = &self.outlines[version].0[outer];
-                    work.spend(8 + 8 * outer.implied)?;
-                    let indexes = index.saturating_sub(outer.implied)..=index;
-                    inner.extend(
-                        indexes.filter_map(|at| Some((version, *declared(outer).get(at)?))),
-                    );
-                }
+
+            // An index may also count the implied messages, which maps and groups declare.
+            let index_count = if nested.is_empty() { 0 } else { nested.len() + record.implied };
+            for index in 0..index_count {
+                let inner = self.meant_by(index, &meant, work)?;
                 work.spend(128)?;
-                let at =
-                    if index < own.len() { index } else { index.saturating_sub(record.implied) };
-                let class = self.traced.classes[self.version][own[at]];
-                let has_other = |number| {
-                    hiders.get(&number).is_some_and(|all| all.iter().any(|it| *it != class))
+
+                let position =
+                    if index < nested.len() { index } else { index.saturating_sub(record.implied) };
+                let child = nested[position];
+                let class = self.traced.classes[self.version][child];
+                let has_other_hider = |number| {
+                    hiders
+                        .get(&number)
+                        .is_some_and(|classes| classes.iter().any(|other| *other != class))
                 };
-                let suspects =
-                    self.numbers(own[at]).filter(|number| has_other(*number) || has_other(0));
-                open.push((own[at], inner, suspects.collect()));
+                let suspects = self
+                    .numbers(child)
+                    .filter(|number| has_other_hider(*number) || has_other_hider(0));
+                open.push((child, inner, suspects.collect()));
             }
-            let classes = meant.iter().map(|(version, at)| self.traced.classes[*version][*at]);
+
+            let classes =
+                meant.iter().map(|(version, index)| self.traced.classes[*version][*index]);
             let rivals = self.rivals(message, classes.collect());
             positions.push(Position {
                 message,
@@ -195,5 +246,25 @@ impl Readings<'_> {
             });
         }
         Ok(positions)
+    }
+
+    /// Returns the messages that `index` may name within `outers`, if any number of implied
+    /// messages was counted before it. Both are pairs of a version and a message or file in it.
+    fn meant_by(
+        &self,
+        index: usize,
+        outers: &BTreeSet<(usize, usize)>,
+        work: &mut Work,
+    ) -> Result<BTreeSet<(usize, usize)>, SchemaError> {
+        let mut messages = BTreeSet::new();
+        for &(version, outer) in outers {
+            let outer = &self.outlines[version].0[outer];
+            work.spend(8 + 8 * outer.implied)?;
+            let positions = index.saturating_sub(outer.implied)..=index;
+            messages.extend(
+                positions.filter_map(|position| Some((version, *declared(outer).get(position)?))),
+            );
+        }
+        Ok(messages)
     }
 }

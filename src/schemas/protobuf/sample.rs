@@ -9,16 +9,21 @@ use super::table::Special;
 use super::tree::Scalar;
 use crate::sample::Budget;
 
+/// Returns a sample of the message `scope`, with one element in each list and map. Returns `None`
+/// if it has no sample within the limits.
 pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option<Value> {
-    let (table, is_full) = (scope.table(), budget.spend(depth)?);
+    let table = scope.table();
+    let has_optional_parts = budget.spend(depth)?;
+
     let mut fields = Map::new();
     let mut oneofs = BTreeSet::new();
-    for (at, column) in table.columns.iter().enumerate() {
-        let is_wanted = is_full && column.oneof.is_none_or(|oneof| oneofs.insert(oneof));
-        if !is_wanted && !table.required.contains(&at) {
+    for (index, column) in table.columns.iter().enumerate() {
+        let is_wanted = has_optional_parts && column.oneof.is_none_or(|oneof| oneofs.insert(oneof));
+        if !is_wanted && !table.required.contains(&index) {
             continue;
         }
-        let one = match column.kind {
+
+        let element = match column.kind {
             Kind::Scalar(kind) => scalar(kind),
             Kind::Enum(id) => json!(scope.at(id).enumeration()?.constants.first()?.name),
             Kind::Message(id) => match scope.at(id).table().special {
@@ -30,11 +35,11 @@ pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option
             Kind::Unknown => Value::Null,
         };
         let value = match column.key {
-            _ if one.is_null() => one,
-            Some(Scalar::String) => json!({"key": one}),
-            Some(key) => json!({scalar(key).to_string(): one}),
-            None if column.is_repeated => json!([one]),
-            None => one,
+            _ if element.is_null() => element,
+            Some(Scalar::String) => json!({"key": element}),
+            Some(key) => json!({scalar(key).to_string(): element}),
+            None if column.is_repeated => json!([element]),
+            None => element,
         };
         fields.insert(column.json_name.clone(), value);
     }

@@ -51,7 +51,7 @@ pub(super) enum Special {
 }
 
 impl Special {
-    fn of(full_name: &str) -> Option<Self> {
+    fn from_name(full_name: &str) -> Option<Self> {
         Some(match full_name.strip_prefix("google.protobuf.")? {
             "Any" => Self::Any,
             "Timestamp" => Self::Timestamp,
@@ -69,13 +69,15 @@ impl Special {
 }
 
 impl Table {
+    /// Indexes the constants or the fields of the type `scope`.
     pub(super) fn new(scope: Scope<'_>) -> Self {
-        let mut table = Self { special: Special::of(&scope.full_name()), ..Self::default() };
+        let mut table = Self { special: Special::from_name(&scope.full_name()), ..Self::default() };
         let constants = scope.enumeration().into_iter().flat_map(|declared| &declared.constants);
         for (place, constant) in constants.enumerate() {
             table.by_number.entry(constant.number).or_insert(place);
             table.by_name.insert(constant.name.clone(), place);
         }
+
         let (Some(message), Some(file)) = (scope.message(), scope.file()) else { return table };
         let has_groups = is_delimited(&file.options).unwrap_or(false);
         for (place, field) in message.fields.iter().enumerate() {
@@ -100,6 +102,7 @@ impl Table {
 }
 
 impl Column {
+    /// Resolves a field. `has_groups` says that the file's options encode all messages as groups.
     fn new(scope: Scope<'_>, file: &File, field: &Field, has_groups: bool) -> Self {
         let shape = scope.shape(field);
         let is_message = matches!(shape.kind, Kind::Message(_) | Kind::Unknown);
@@ -165,6 +168,6 @@ impl<'a> Scope<'a> {
 
     /// The message that the type URL of an `Any` names.
     pub(super) fn packed_type(self, url: &str) -> Option<Self> {
-        self.type_named(url.rsplit('/').next()?).filter(|found| found.message().is_some())
+        self.type_named(url.rsplit('/').next()?).filter(|scope| scope.message().is_some())
     }
 }

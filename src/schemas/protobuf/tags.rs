@@ -19,9 +19,10 @@ use crate::masking::{Approval, Hidden, Work};
 /// Whether options such as `(confluent.field_meta).tags` or `(confluent.message_meta) = { tags: … }` have a hidden tag.
 fn is_tagged(options: &[Setting], hidden: Hidden<'_>) -> bool {
     let has_tag = |tags: &Literal| {
-        tags.elements().iter().filter_map(Literal::as_str).any(|it| hidden.has(it))
+        tags.elements().iter().filter_map(Literal::as_str).any(|tag| hidden.has(tag))
     };
-    let mut metas = options.iter().filter(|it| it.is_extension && it.name.ends_with("_meta"));
+    let mut metas =
+        options.iter().filter(|setting| setting.is_extension && setting.name.ends_with("_meta"));
     metas.any(|meta| match &meta.value {
         Literal::Map(entries) => entries.iter().any(|(name, tags)| name == "tags" && has_tag(tags)),
         tags => meta.path == ["tags"] && has_tag(tags),
@@ -50,15 +51,16 @@ struct Slot<'a> {
 }
 
 impl<'a> Messages<'a> {
-    fn of(schema: &'a ProtobufSchema) -> Self {
+    fn new(schema: &'a ProtobufSchema) -> Self {
         let root = schema.names.root();
-        let mut all = Self { root, nodes: Numbered::new(Vec::new()) };
+        let mut messages = Self { root, nodes: Numbered::new(Vec::new()) };
         for file in schema.ordered.iter().chain([&schema.file]) {
-            all.declared(root.child(&file.package), &file.messages);
+            messages.declared(root.child(&file.package), &file.messages);
         }
-        all
+        messages
     }
 
+    /// Numbers the `messages` that are declared in `scope`, and returns their indexes.
     fn declared(&mut self, scope: Scope<'_>, messages: &[Arc<Message>]) -> Vec<usize> {
         messages
             .iter()
@@ -77,26 +79,29 @@ impl<'a> Messages<'a> {
         let (id, map) = self.nodes.values[index];
         let scope = self.root.at(id);
         let Some(message) = scope.message() else { return Default::default() };
+
         let mut slots = Vec::new();
-        let mut slot = |all: &mut Self, name, number, written: &Type, options, column| {
+        let mut add_slot = |messages: &mut Self, name, number, written: &Type, options, column| {
             let kind = scope.kind(written);
             let holds = match (written, kind) {
-                (Type::Map(..), _) => Some(all.nodes.number((id, Some(slots.len())))),
-                (_, Kind::Message(inner)) => Some(all.nodes.number((inner, None))),
+                (Type::Map(..), _) => Some(messages.nodes.number((id, Some(slots.len())))),
+                (_, Kind::Message(inner)) => Some(messages.nodes.number((inner, None))),
                 _ => None,
             };
             slots.push(Slot { name, number, kind, holds, options, column });
         };
+
         if let Some(field) = map.map(|index| &message.fields[index])
             && let Type::Map(key, value) = &field.kind
         {
-            slot(self, "key", 1, &Type::Scalar(*key), &[][..], None);
-            slot(self, "value", 2, value, &[][..], None);
+            add_slot(self, "key", 1, &Type::Scalar(*key), &[][..], None);
+            add_slot(self, "value", 2, value, &[][..], None);
             return (format!("{}.{}", scope.full_name(), field.entry_name()), slots, Vec::new());
         }
+
         for (field, column) in message.fields.iter().zip(&scope.table().columns) {
             let options = field.options.as_slice();
-            slot(self, field.name.as_str(), field.number, &field.kind, options, Some(column));
+            add_slot(self, field.name.as_str(), field.number, &field.kind, options, Some(column));
         }
         (scope.full_name(), slots, self.declared(scope, &message.messages))
     }
@@ -113,29 +118,45 @@ impl<'a> Messages<'a> {
 
 /// Whether a message or an enum has a hidden tag: on itself, on its file, or on one of its constants.
 fn is_type_tagged(scope: Scope<'_>, hidden: Hidden<'_>) -> bool {
-    let constants = scope.enumeration().into_iter().flat_map(|it| &it.constants);
-    let own = scope.message().map(|it| &it.options).or(scope.enumeration().map(|it| &it.options));
-    let mut all =
-        constants.map(|it| &it.options).chain(own).chain(scope.file().map(|it| &it.options));
-    all.any(|options| is_tagged(options, hidden))
+    let constants = scope.enumeration().into_iter().flat_map(|declared| &declared.constants);
+    let type_options = scope
+        .message()
+        .map(|message| &message.options)
+        .or(scope.enumeration().map(|declared| &declared.options));
+    constants
+        .map(|constant| &constant.options)
+        .chain(type_options)
+        .chain(scope.file().map(|file| &file.options))
+        .any(|options| is_tagged(options, hidden))
 }
 
-/// A message, the others that its bytes may be, and what is listed of it.
-type State = (usize, Classes, Approval);
+/// What a layout is compiled for.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct State {
+    /// The index of the message.
+    message: usize,
+    /// The other messages with hidden fields that its bytes may be.
+    rivals: Classes,
+    approval: Approval,
+}
 
 impl ProtobufSchema {
-    /// The outline: the messages, each with a last field that holds its nested ones, and then the enums.
+    /// Returns the outline of this schema: the messages, each with a last field that holds its
+    /// nested messages, then the enums, and a last record that holds the top-level messages.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
-        let (mut all, mut records, mut enums) =
-            (Messages::of(self), Vec::new(), Numbered::new(Vec::new()));
-        let outermost = Field { holds: all.outermost(self), ..Field::default() };
+        let mut messages = Messages::new(self);
+        let mut records = Vec::new();
+        let mut enums = Numbered::new(Vec::new());
+        let outermost = Field { holds: messages.outermost(self), ..Field::default() };
+
         for ((name, slots, nested), &(id, map)) in
-            all.visit_all().into_iter().zip(&all.nodes.values)
+            messages.visit_all().into_iter().zip(&messages.nodes.values)
         {
-            let message = all.root.at(id).message().filter(|_| map.is_none());
+            // The entry of a map has no declaration of its own.
+            let message = if map.is_none() { messages.root.at(id).message() } else { None };
             let fields = slots.iter().map(|slot| {
                 let leaf = match slot.kind {
-                    Kind::Enum(id) => Some(all.nodes.values.len() + enums.number(id)),
+                    Kind::Enum(id) => Some(messages.nodes.values.len() + enums.number(id)),
                     _ => None,
                 };
                 let oneof = slot.column.and_then(|column| message?.oneofs.get(column.oneof?));
@@ -147,34 +168,39 @@ impl ProtobufSchema {
                     holds: slot.holds.into_iter().chain(leaf).collect(),
                 }
             });
+
             let written = message.into_iter().flat_map(|message| &message.fields);
             records.push(Record {
                 names: vec![name],
                 fields: fields.chain([Field { holds: nested, ..Field::default() }]).collect(),
-                is_tagged: message.is_some() && is_type_tagged(all.root.at(id), hidden),
+                is_tagged: message.is_some() && is_type_tagged(messages.root.at(id), hidden),
                 is_leaf: false,
                 implied: written
-                    .filter(|it| matches!(it.kind, Type::Map(..) | Type::Group(_)))
+                    .filter(|field| matches!(field.kind, Type::Map(..) | Type::Group(_)))
                     .count(),
             });
             for declared in message.into_iter().flat_map(|message| &message.enums) {
-                enums.number(all.root.at(id).child(&declared.name).id);
+                enums.number(messages.root.at(id).child(&declared.name).id);
             }
         }
+
         // Only other schemas may use these.
         for declared in &self.file.enums {
             enums.number(self.package().child(&declared.name).id);
         }
-        records.extend(enums.values.into_iter().map(|id| all.root.at(id)).map(|scope| {
+        records.extend(enums.values.into_iter().map(|id| messages.root.at(id)).map(|scope| {
             let names = vec![scope.full_name()];
             let is_tagged = is_type_tagged(scope, hidden);
             Record { names, is_tagged, is_leaf: true, ..Record::default() }
         }));
+
         records.push(Record { fields: vec![outermost], ..Record::default() });
         Outline(records)
     }
 
-    /// Compiles a layout for each message, and one more for each set of other messages that its bytes may be.
+    /// Compiles a layout for each message, and one more for each set of other messages that its
+    /// bytes may be. `without` has, for each tag with pseudonyms, the readings under all other
+    /// hidden tags.
     pub(crate) fn plan(
         &self,
         readings: &Readings<'_>,
@@ -182,56 +208,64 @@ impl ProtobufSchema {
         approval: &Approval,
         work: &mut Work,
     ) -> Result<ProtobufPlan, SchemaError> {
-        let mut all = Messages::of(self);
-        all.outermost(self);
-        let messages = all.visit_all();
-        let mut states = Numbered::new(
-            (0..messages.len()).map(|at| (at, Classes::new(), Approval::All)).collect(),
-        );
+        let mut nodes = Messages::new(self);
+        nodes.outermost(self);
+        let messages = nodes.visit_all();
+
+        // The first layouts are those of the messages themselves, which an `Any` finds by name.
+        let plain_state =
+            |message| State { message, rivals: Classes::new(), approval: Approval::All };
+        let mut states = Numbered::new((0..messages.len()).map(plain_state).collect());
+
+        // Each list of message indexes gets a layout. The first position is the file, which has
+        // none.
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
-        let positions: Vec<_> = readings
-            .positions(work)?
-            .into_iter()
-            .enumerate()
-            .map(|(at, it)| {
-                let layout = if at == 0 {
-                    0
-                } else {
-                    states.number((it.message, it.rivals, approval.clone()))
-                };
-                suspects.entry(layout).or_default().extend(it.suspects);
-                (layout, it.nested)
-            })
-            .collect();
+        let mut positions = Vec::new();
+        for (index, position) in readings.positions(work)?.into_iter().enumerate() {
+            let layout = if index == 0 {
+                0
+            } else {
+                states.number(State {
+                    message: position.message,
+                    rivals: position.rivals,
+                    approval: approval.clone(),
+                })
+            };
+            suspects.entry(layout).or_default().extend(position.suspects);
+            positions.push((layout, position.nested));
+        }
+
+        // Compiling a layout may add the states of the messages that its fields hold.
         let mut layouts = Vec::new();
         let mut ambiguous = BTreeSet::new();
         let mut bytes = 48 * positions.len();
         while let Some(state) = states.values.get(layouts.len()).cloned() {
-            let index = state.0;
-            let rivals = &state.1;
-            let approval = &state.2;
-            let ((name, slots, _), scope) =
-                (&messages[index], all.root.at(all.nodes.values[index].0));
-            work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + approval.cost() / 16))?;
+            let index = state.message;
+            let rivals = &state.rivals;
+            let (name, slots, _) = &messages[index];
+            let scope = nodes.root.at(nodes.nodes.values[index].0);
+            work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + state.approval.cost() / 16))?;
+
             // Fields that only a rival has are dropped as unknown. The mark must not tell whether they were set.
             let mut layout =
                 Layout { is_any: name == ANY, has_hidden: !rivals.is_empty(), ..Layout::default() };
-            for (at, slot) in slots.iter().enumerate() {
-                let shown = action((name, slot), &state, (readings, without), &mut states);
+            for (field, slot) in slots.iter().enumerate() {
+                let shown = action(name, slot, &state, readings, without, &mut states);
                 layout.has_hidden |= matches!(shown, None | Some(Action::Hash(..)));
                 if shown.is_none()
-                    && !readings.traced.places[readings.version].contains(&(index, at))
+                    && !readings.traced.places[readings.version].contains(&(index, field))
                 {
-                    ambiguous.insert((index, at));
+                    ambiguous.insert((index, field));
                 }
                 if let Some(column) = slot.column
                     && shown.is_none()
-                    && scope.table().required.binary_search(&at).is_ok()
+                    && scope.table().required.binary_search(&field).is_ok()
                 {
                     put_empty(scope, column, 0, &mut layout.blank, work)?;
                 }
                 layout.fields.push((slot.number, shown.unwrap_or(Action::Drop)));
             }
+
             layout.suspects = suspects.remove(&layouts.len()).unwrap_or_default();
             layout.numbers = readings.numbers(index).collect();
             // A number that a stored schema uses twice is dropped if one of its fields is.
@@ -240,6 +274,7 @@ impl ProtobufSchema {
             bytes += 256 + name.len() + layout.blank.len() + 32 * layout.numbers.len();
             layouts.push(layout);
         }
+
         spread_hidden(&mut layouts);
         let hides_any = *approval != Approval::All
             || readings.traced.places.iter().any(|places| !places.is_empty());
@@ -248,41 +283,54 @@ impl ProtobufSchema {
     }
 }
 
-/// The action for a field of the message `owner`; none if it is blanked.
+/// Returns the action for a field of the message named `owner`, or `None` if the field is blanked.
 fn action(
-    (owner, slot): (&str, &Slot<'_>),
-    (index, rivals, approval): &State,
-    (readings, without): (&Readings<'_>, &[Readings<'_>]),
+    owner: &str,
+    slot: &Slot<'_>,
+    state: &State,
+    readings: &Readings<'_>,
+    without: &[Readings<'_>],
     states: &mut Numbered<State>,
 ) -> Option<Action> {
+    let State { message, rivals, approval } = state;
+
     // A timestamp, a wrapper and the entry of a map have no fields that a person would list.
     let is_plain = owner.strip_prefix("google.protobuf.").is_some_and(|name| {
         matches!(name, "Timestamp" | "Duration")
             || (name.ends_with("Value") && !matches!(name, "Value" | "ListValue"))
     });
-    let own =
+    let field_approval =
         if is_plain || slot.column.is_none() { approval.clone() } else { approval.of(slot.name) };
-    if own.is_empty()
-        || (slot.holds.is_none() && !own.is_listed())
+    if field_approval.is_empty()
+        || (slot.holds.is_none() && !field_approval.is_listed())
         || (owner == ANY && *approval != Approval::All)
     {
         return None;
     }
-    match (readings.held(*index, rivals, slot.number), slot.holds, slot.kind) {
+
+    match (readings.held(*message, rivals, slot.number), slot.holds, slot.kind) {
         (Some(held), Some(inner), _) => {
-            Some(Action::Enter(states.number((inner, readings.rivals(inner, held), own))))
+            let rivals = readings.rivals(inner, held);
+            Some(Action::Enter(states.number(State {
+                message: inner,
+                rivals,
+                approval: field_approval,
+            })))
         }
         (Some(held), None, _) => copy(slot, !held.is_empty()),
+        // A hidden scalar gets the pseudonyms of the first tag without which it would be shown.
         (None, None, Kind::Scalar(kind)) => {
             use Scalar::{Bytes, Fixed64, Int64, Sfixed64, Sint64, Uint64};
-            let is_free = |it: &Readings<'_>| {
-                it.held(*index, rivals, slot.number).is_some_and(|held| held.is_empty())
-            };
-            let is_long = matches!(
+            if !matches!(
                 kind,
                 Scalar::String | Bytes | Int64 | Uint64 | Sint64 | Fixed64 | Sfixed64
-            );
-            without.iter().position(is_free).filter(|_| is_long).map(|tag| Action::Hash(tag, kind))
+            ) {
+                return None;
+            }
+            let tag = without.iter().position(|others| {
+                others.held(*message, rivals, slot.number).is_some_and(|held| held.is_empty())
+            })?;
+            Some(Action::Hash(tag, kind))
         }
         (None, ..) => None,
     }
@@ -310,13 +358,15 @@ fn put_empty(
     let mut inner = Vec::new();
     let value = match column.kind {
         Kind::Enum(id) => {
-            let first = scope.at(id).enumeration().and_then(|it| it.constants.first());
+            let first = scope.at(id).enumeration().and_then(|declared| declared.constants.first());
             Raw::int(first.map_or(0, |constant| constant.number))
         }
         Kind::Message(id) => {
             let table = scope.at(id).table();
-            for at in table.required.iter().filter(|_| depth < DEPTH_MAX) {
-                put_empty(scope.at(id), &table.columns[*at], depth + 1, &mut inner, work)?;
+            if depth < DEPTH_MAX {
+                for index in &table.required {
+                    put_empty(scope.at(id), &table.columns[*index], depth + 1, &mut inner, work)?;
+                }
             }
             if column.is_group { Raw::Group(&inner) } else { Raw::Bytes(&inner) }
         }
@@ -336,11 +386,13 @@ fn spread_hidden(layouts: &mut [Layout]) {
             }
         }
     }
+
     let has_hidden = layouts.iter().any(|layout| layout.has_hidden);
     let is_start = |layout: &Layout| layout.has_hidden || (layout.is_any && has_hidden);
-    let mut left: Vec<_> = (0..layouts.len()).filter(|at| is_start(&layouts[*at])).collect();
-    while let Some(index) = left.pop() {
+    let mut to_mark: Vec<_> =
+        (0..layouts.len()).filter(|index| is_start(&layouts[*index])).collect();
+    while let Some(index) = to_mark.pop() {
         layouts[index].has_hidden = true;
-        left.append(&mut holders[index]);
+        to_mark.append(&mut holders[index]);
     }
 }

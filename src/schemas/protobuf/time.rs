@@ -66,6 +66,7 @@ fn split_fraction(text: &str) -> Option<(&str, i64)> {
     Some((whole, number(digits)? * 10_i64.pow(missing)))
 }
 
+/// Parses exactly `N` numbers with `separator` between them, each within its range.
 fn numbers<const N: usize>(
     text: &str,
     separator: char,
@@ -80,5 +81,8 @@ fn numbers<const N: usize>(
 }
 
 fn number(digits: &str) -> Option<i64> {
-    digits.parse().ok().filter(|_| digits.bytes().all(|digit| digit.is_ascii_digit()))
+    if !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    digits.parse().ok()
 }

@@ -55,6 +55,7 @@ impl Out {
     }
 }
 
+/// Serializes the schema's own file as a `FileDescriptorProto`.
 pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     let file = &schema.file;
     let scope = schema.package();
@@ -62,10 +63,12 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
         is_proto3: file.is_proto3(),
         has_groups: is_delimited(&file.options).unwrap_or(false),
     };
+
     let mut out = Out::named(FILE_NAME);
     if !file.package.is_empty() {
         out.text(2, &file.package);
     }
+
     // Omits imports without a reference: a client would fail on them, and they can only have declared options.
     let imports = file
         .imports
@@ -80,13 +83,18 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
             out.int(10, index);
         }
     }
+
     for message in
         file.messages.iter().chain(extension_fields(&file.extends).filter_map(Field::group))
     {
         out.message(4, &writer.message(scope.child(&message.name), message));
     }
-    file.enums.iter().for_each(|declared| out.message(5, &enumeration(scope, declared)));
-    file.services.iter().for_each(|declared| out.message(6, &service(scope, declared)));
+    for declared in &file.enums {
+        out.message(5, &enumeration(scope, declared));
+    }
+    for declared in &file.services {
+        out.message(6, &service(scope, declared));
+    }
     writer.extends(scope, &file.extends, 7, &mut out);
     out.options(8, Owner::File, scope, &file.options);
     if let Some(syntax) = file.syntax {
@@ -107,14 +115,18 @@ struct Writer {
 }
 
 impl Writer {
+    /// Encodes a message as a `DescriptorProto`.
     fn message(self, scope: Scope<'_>, message: &Message) -> Out {
         let mut out = Out::named(&message.name);
         let mut oneofs = Vec::new();
         for oneof in &message.oneofs {
-            let mut own = Out::named(&oneof.name);
-            own.options(2, Owner::Oneof, scope, &oneof.options);
-            oneofs.push(own);
+            let mut encoded = Out::named(&oneof.name);
+            encoded.options(2, Owner::Oneof, scope, &oneof.options);
+            oneofs.push(encoded);
         }
+
+        // A proto3 `optional` field gets a synthetic oneof, whose name must not collide with any
+        // other.
         let mut names: HashSet<String> = message
             .fields
             .iter()
@@ -133,12 +145,13 @@ impl Writer {
                 oneofs.push(Out::named(&name));
                 names.insert(name);
             }
-            let mut own = self.field(scope, field);
+            let mut encoded = self.field(scope, field);
             if let Some(index) = oneof {
-                own.int(9, index as i32);
+                encoded.int(9, index as i32);
             }
-            out.message(2, &own);
+            out.message(2, &encoded);
         }
+
         // Generated messages (groups, map entries) come last, so that the declared ones keep their indexes.
         let groups = message.fields.iter().chain(extension_fields(&message.extends));
         for nested in message.messages.iter().chain(groups.filter_map(Field::group)) {
@@ -147,17 +160,22 @@ impl Writer {
         for entry in message.fields.iter().filter_map(|field| self.map_entry(scope, field)) {
             out.message(3, &entry);
         }
-        message.enums.iter().for_each(|declared| out.message(4, &enumeration(scope, declared)));
+        for declared in &message.enums {
+            out.message(4, &enumeration(scope, declared));
+        }
+
         for statement in &message.extension_ranges {
             for numbers in &statement.ranges {
-                let mut own = range(*numbers, 1);
-                own.options(3, Owner::ExtensionRange, scope, &statement.options);
-                out.message(5, &own);
+                let mut encoded = range(*numbers, 1);
+                encoded.options(3, Owner::ExtensionRange, scope, &statement.options);
+                out.message(5, &encoded);
             }
         }
         self.extends(scope, &message.extends, 6, &mut out);
         out.options(7, Owner::Message, scope, &message.options);
-        oneofs.iter().for_each(|oneof| out.message(8, oneof));
+        for oneof in &oneofs {
+            out.message(8, oneof);
+        }
         reserved(&message.reserved, 9, 1, &mut out);
         out
     }
@@ -175,11 +193,13 @@ impl Writer {
             && scope.map_entry().is_none()
     }
 
+    /// Encodes a field as a `FieldDescriptorProto`, without its oneof.
     fn field(self, scope: Scope<'_>, field: &Field) -> Out {
         let mut out = Out::named(&field.name);
         out.int(3, field.number);
         let label = if field.is_repeated() { Some(Label::Repeated) } else { field.label };
         out.int(4, label.unwrap_or(Label::Optional) as i32);
+
         let full_name = |id| format!(".{}", scope.at(id).full_name());
         let (number, name) = match (&field.kind, scope.kind(&field.kind)) {
             (Type::Map(..), _) => {
@@ -198,6 +218,7 @@ impl Writer {
         if let Some(name) = name {
             out.text(6, &name);
         }
+
         if !self.is_proto3 {
             match option(&normalize::options(scope, &field.options), "default") {
                 Some(Literal::Bytes(bytes)) => out.text(7, &print::escaped_bytes(bytes)),
@@ -213,6 +234,7 @@ impl Writer {
         out
     }
 
+    /// Encodes the generated entry message of a map; `None` for any other field.
     fn map_entry(self, scope: Scope<'_>, field: &Field) -> Option<Out> {
         let Type::Map(key, value) = &field.kind else { return None };
         let mut out = Out::named(&field.entry_name());
@@ -233,9 +255,9 @@ impl Writer {
         for extend in extends {
             let target = normalize::qualified(scope, &extend.target);
             for field in &extend.fields {
-                let mut own = self.field(scope, field);
-                own.text(2, &target);
-                out.message(list, &own);
+                let mut encoded = self.field(scope, field);
+                encoded.text(2, &target);
+                out.message(list, &encoded);
             }
         }
     }
@@ -262,10 +284,10 @@ fn reserved(statements: &[Vec<Reserved>], list: i32, beyond: i32, out: &mut Out)
 fn enumeration(scope: Scope<'_>, declared: &Enum) -> Out {
     let mut out = Out::named(&declared.name);
     for constant in &declared.constants {
-        let mut own = Out::named(&constant.name);
-        own.int(2, constant.number);
-        own.options(3, Owner::Constant, scope, &constant.options);
-        out.message(2, &own);
+        let mut encoded = Out::named(&constant.name);
+        encoded.int(2, constant.number);
+        encoded.options(3, Owner::Constant, scope, &constant.options);
+        out.message(2, &encoded);
     }
     out.options(3, Owner::Enum, scope, &declared.options);
     reserved(&declared.reserved, 4, 0, &mut out);
@@ -275,13 +297,13 @@ fn enumeration(scope: Scope<'_>, declared: &Enum) -> Out {
 fn service(scope: Scope<'_>, declared: &Service) -> Out {
     let mut out = Out::named(&declared.name);
     for method in &declared.methods {
-        let mut own = Out::named(&method.name);
-        own.text(2, &normalize::qualified(scope, &method.request.message));
-        own.text(3, &normalize::qualified(scope, &method.response.message));
-        own.options(4, Owner::Method, scope, &method.options);
-        own.flag(5, method.request.is_stream);
-        own.flag(6, method.response.is_stream);
-        out.message(2, &own);
+        let mut encoded = Out::named(&method.name);
+        encoded.text(2, &normalize::qualified(scope, &method.request.message));
+        encoded.text(3, &normalize::qualified(scope, &method.response.message));
+        encoded.options(4, Owner::Method, scope, &method.options);
+        encoded.flag(5, method.request.is_stream);
+        encoded.flag(6, method.response.is_stream);
+        out.message(2, &encoded);
     }
     out.options(3, Owner::Service, scope, &declared.options);
     out

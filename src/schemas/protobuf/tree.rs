@@ -122,7 +122,11 @@ pub(super) enum Label {
 
 impl Label {
     /// Converts a descriptor's label number. Singular proto3 fields have a label only if they are `optional`.
-    pub(super) fn of(number: Option<i32>, is_proto3: bool, is_optional: bool) -> Option<Self> {
+    pub(super) fn from_descriptor(
+        number: Option<i32>,
+        is_proto3: bool,
+        is_optional: bool,
+    ) -> Option<Self> {
         match number {
             Some(3) => Some(Self::Repeated),
             _ if is_proto3 => is_optional.then_some(Self::Optional),
@@ -199,7 +203,7 @@ const SCALARS: [(Scalar, &str); 15] = [
 ];
 
 impl Scalar {
-    pub(super) fn of(number: i32) -> Option<Self> {
+    pub(super) fn from_type_number(number: i32) -> Option<Self> {
         SCALARS.iter().map(|(scalar, _)| *scalar).find(|scalar| *scalar as i32 == number)
     }
 

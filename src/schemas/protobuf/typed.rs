@@ -17,6 +17,8 @@ impl ProtobufSchema {
         shape_of(scope, Kind::Message(scope.id), &mut Walk::new(has_meanings))
     }
 
+    /// Decodes a payload to a cell of the given `shape`. The text is a warning if the payload has a
+    /// field that the schema lacks.
     pub(crate) fn cell<'a>(
         &'a self,
         indexes: &[i32],
@@ -24,7 +26,7 @@ impl ProtobufSchema {
         payload: &'a [u8],
     ) -> Result<(Cell<'a>, Option<String>)> {
         let scope = self.message_at(indexes)?;
-        let mut decoder = Decoder::of(payload);
+        let mut decoder = Decoder::for_payload(payload);
         let cell = decoder.cell(scope, Kind::Message(scope.id), shape, &[Raw::Bytes(payload)])?;
         Ok((cell, decoder.unknown.map(|number| format!("its field {number} is not in its schema"))))
     }
@@ -39,6 +41,8 @@ fn shape_of(scope: Scope<'_>, kind: Kind, walk: &mut Walk<Kind>) -> Result<Shape
     })
 }
 
+/// Returns the shape of a message: a struct of its fields, or a scalar or JSON for a well-known
+/// type.
 fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
     let table = scope.table();
     match (table.special, table.columns.as_slice()) {
@@ -49,6 +53,7 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
         (Some(Special::Any | Special::Value | Special::Wrapper(_)), _) => return Ok(Shape::Json),
         _ => {}
     }
+
     let fields = scope.message().into_iter().flat_map(|message| &message.fields);
     let members = table.columns.iter().zip(fields).map(|(column, field)| {
         let stored = shape_of(scope, column.kind, walk)?;
@@ -58,6 +63,7 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
             None if column.is_repeated => Shape::List(single.into()),
             None => single,
         };
+
         let message = scope.full_name();
         let keys = vec![format!("{message}.{}", column.name)];
         Ok(Member {
@@ -70,10 +76,11 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
     members.collect::<Result<_>>().map(Shape::Struct)
 }
 
-/// Connect's converter writes `(confluent.field_meta) = { params: [{ key: "scale", value: "2" }] }`.
+/// Returns the meaning of a field, by its message type or by the parameters that Connect's
+/// converter writes, such as `(confluent.field_meta) = { params: [{ key: "scale", value: "2" }] }`.
 fn meaning(scope: Scope<'_>, kind: Kind, field: &Field) -> Option<Meaning> {
     let mut parameters = Vec::new();
-    for meta in field.options.iter().filter(|it| it.name.ends_with("field_meta")) {
+    for meta in field.options.iter().filter(|setting| setting.name.ends_with("field_meta")) {
         match &meta.value {
             Literal::Map(entries) if meta.path.is_empty() => {
                 parameters.extend(entries.iter().flat_map(|(_, value)| value.elements()));
@@ -81,10 +88,12 @@ fn meaning(scope: Scope<'_>, kind: Kind, field: &Field) -> Option<Meaning> {
             value => parameters.extend(value.elements()),
         }
     }
+
     let parameter = |key| {
-        let found =
-            parameters.iter().find(|it| it.get("key").and_then(Literal::as_str) == Some(key));
-        found?.get("value")?.as_str()
+        let entry = parameters
+            .iter()
+            .find(|entry| entry.get("key").and_then(Literal::as_str) == Some(key))?;
+        entry.get("value")?.as_str()
     };
     match kind {
         Kind::Message(id) => Meaning::named(&scope.at(id).full_name(), parameter("scale")),
@@ -126,7 +135,8 @@ fn single(declared: Declared, raw: Raw<'_>) -> Result<Cell<'_>> {
 }
 
 impl Decoder {
-    /// One value, from its occurrences in the payload.
+    /// Decodes one value of the type `kind`, from its occurrences in the payload, to a cell of
+    /// `shape`.
     fn cell<'a>(
         &mut self,
         scope: Scope<'a>,
@@ -141,16 +151,17 @@ impl Decoder {
             (Kind::Enum(id), Shape::Scalar(_)) => {
                 let number = raw.bits() as i32;
                 let name = scope.at(id).constant_name(number);
-                Ok(name.map_or_else(|| Cell::text(number), |it| Cell::Bytes(it.as_bytes().into())))
+                Ok(name
+                    .map_or_else(|| Cell::text(number), |name| Cell::Bytes(name.as_bytes().into())))
             }
             (Kind::Message(id), Shape::Scalar(_)) => self.well_known(scope.at(id), values),
             (Kind::Message(id), Shape::Struct(members)) => {
                 let table = scope.at(id).table();
                 self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
                 let mut items = vec![Cell::Null; members.len()];
-                for (at, values) in self.sort_out(table, values)? {
-                    items[at] =
-                        self.field(scope, &table.columns[at], &members[at].shape, &values)?;
+                for (index, values) in self.group_by_column(table, values)? {
+                    items[index] =
+                        self.field(scope, &table.columns[index], &members[index].shape, &values)?;
                 }
                 Ok(Cell::Items(items))
             }
@@ -158,6 +169,7 @@ impl Decoder {
         }
     }
 
+    /// Decodes a field, which may be a map or a list, from its occurrences in the payload.
     fn field<'a>(
         &mut self,
         scope: Scope<'a>,
@@ -185,8 +197,10 @@ impl Decoder {
     /// A timestamp, or the value of a wrapper.
     fn well_known<'a>(&mut self, scope: Scope<'a>, parts: &[Raw<'a>]) -> Result<Cell<'a>> {
         let table = scope.table();
-        let found = self.sort_out(table, parts)?;
-        let last = |at| found.get(&at).and_then(|all| all.last()).copied().unwrap_or(Raw::int(0));
+        let by_column = self.group_by_column(table, parts)?;
+        let last = |column| {
+            by_column.get(&column).and_then(|values| values.last()).copied().unwrap_or(Raw::int(0))
+        };
         if let (Some(Special::Wrapper(_)), [Column { kind: Kind::Scalar(declared), .. }]) =
             (table.special, table.columns.as_slice())
         {

@@ -125,11 +125,12 @@ impl<'a> Input<'a> {
         }
     }
 
+    /// Reads the content of the group `number`, whose start tag is consumed, and its end tag.
     fn group(&mut self, number: i32) -> Result<Raw<'a>> {
-        let all = self.0;
+        let start = self.0;
         let mut open = vec![number];
         loop {
-            let length = all.len() - self.0.len();
+            let length = start.len() - self.0.len();
             match self.tag()? {
                 (_, GROUP_START) if open.len() >= VALUE_DEPTH_MAX => {
                     return invalid(format!("groups are nested more than {VALUE_DEPTH_MAX} deep"));
@@ -142,10 +143,12 @@ impl<'a> Input<'a> {
                         ));
                     }
                     if open.is_empty() {
-                        return Ok(Raw::Group(&all[..length]));
+                        return Ok(Raw::Group(&start[..length]));
                     }
                 }
-                (_, wire_type) => drop(self.bare(wire_type)?),
+                (_, wire_type) => {
+                    self.bare(wire_type)?;
+                }
             }
         }
     }
@@ -163,7 +166,7 @@ impl<'a> Input<'a> {
     }
 
     fn take(&mut self, length: u64) -> Result<&'a [u8]> {
-        let parts = usize::try_from(length).ok().and_then(|at| self.0.split_at_checked(at));
+        let parts = usize::try_from(length).ok().and_then(|length| self.0.split_at_checked(length));
         let Some((taken, rest)) = parts else { return invalid("the data ends inside a field") };
         self.0 = rest;
         Ok(taken)
@@ -184,7 +187,10 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn all(&self, number: i32) -> impl Iterator<Item = Raw<'a>> {
-        self.0.iter().filter(move |(own, _)| *own == number).map(|(_, value)| *value)
+        self.0
+            .iter()
+            .filter(move |(field_number, _)| *field_number == number)
+            .map(|(_, value)| *value)
     }
 
     pub(super) fn int(&self, number: i32) -> Option<i32> {

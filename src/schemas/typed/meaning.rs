@@ -34,7 +34,7 @@ pub enum Meaning {
 impl Meaning {
     /// The meaning of a name from Kafka Connect, Debezium or Protobuf's libraries.
     pub(crate) fn named(name: &str, scale: Option<&str>) -> Option<Self> {
-        let scale = scale.and_then(|it| it.parse().ok()).filter(|it| *it <= DIGITS_MAX);
+        let scale = scale.and_then(|text| text.parse().ok()).filter(|scale| *scale <= DIGITS_MAX);
         Some(match name.rsplit_once('.')? {
             ("org.apache.kafka.connect.data" | "google.type", "Date")
             | ("io.debezium.time", "Date" | "IsoDate") => Self::Date,
@@ -55,7 +55,8 @@ impl Meaning {
     /// The meaning of a node of a JSON Schema.
     pub(crate) fn in_json(node: &Json) -> Option<Self> {
         let text = |key| node.get(key).and_then(Json::as_str);
-        let scale = node.get("connect.parameters").and_then(|it| it.get("scale")?.as_str());
+        let scale =
+            node.get("connect.parameters").and_then(|parameters| parameters.get("scale")?.as_str());
         let named = text("title").and_then(|name| Self::named(name, scale));
         named.or(match (text("format"), text("connect.type"), text("type")) {
             (_, _, Some("integer" | "number")) => None,
@@ -78,7 +79,8 @@ impl Meaning {
         }
     }
 
-    /// The value for the column; none if it has no room for it.
+    /// Converts `cell`, which has the shape `stored`, to the value for the column. Returns `None`
+    /// if it is not a valid value of this meaning, or out of the column's range.
     pub(super) fn convert(self, stored: &Shape, cell: &Cell<'_>) -> Option<Cell<'static>> {
         use Cell::{Bytes, Items, Long, Null};
         let number = match (self, cell) {
@@ -113,6 +115,7 @@ impl Meaning {
             },
             _ => return None,
         };
+
         let fits = match self {
             Self::Date => DAYS.contains(&number),
             Self::Time(_) => (0..DAY_MICROSECONDS).contains(&number),
@@ -139,24 +142,24 @@ impl Meaning {
 
 /// A decimal from its bytes, its text, or a struct that has one of these beside its own scale.
 fn decimal(stored: &Shape, cell: &Cell<'_>, scale: u32) -> Option<Decimal> {
-    let of_bytes = |bytes: &[u8]| {
+    let from_bytes = |bytes: &[u8]| {
         Some(Decimal::new(if bytes.is_empty() { 0 } else { unscaled(bytes)? }, scale))
     };
     match (stored, cell) {
         (Shape::Struct(members), Cell::Items(items)) => {
             let part = |name| members.iter().zip(items).find(|(member, _)| member.name == name);
             let scale = match part("scale") {
-                Some((_, &Cell::Long(own))) => own.try_into().ok()?,
+                Some((_, &Cell::Long(stored_scale))) => stored_scale.try_into().ok()?,
                 _ => scale,
             };
             part("value").and_then(|(member, value)| decimal(&member.shape, value, scale))
         }
-        (Shape::Scalar(Scalar::Binary), Cell::Bytes(bytes)) => of_bytes(bytes),
+        (Shape::Scalar(Scalar::Binary), Cell::Bytes(bytes)) => from_bytes(bytes),
         (Shape::Meant(Meaning::Base64, _), Cell::Bytes(text)) => {
-            of_bytes(&STANDARD.decode(text).ok()?)
+            from_bytes(&STANDARD.decode(text).ok()?)
         }
         (_, Cell::Bytes(text)) => match &**text {
-            [b'"', base64 @ .., b'"'] => of_bytes(&STANDARD.decode(base64).ok()?),
+            [b'"', base64 @ .., b'"'] => from_bytes(&STANDARD.decode(base64).ok()?),
             digits => Decimal::parse(str::from_utf8(digits).ok()?),
         },
         _ => None,

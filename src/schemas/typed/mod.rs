@@ -63,7 +63,8 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// The shape without meanings: either as its values are stored, or as their columns have them.
+    /// Returns the shape without meanings: with `is_stored` as its values are stored, and otherwise
+    /// as their columns have them.
     fn plain(&self, is_stored: bool) -> Self {
         match self {
             Self::Meant(_, stored) if is_stored => stored.plain(true),
@@ -71,14 +72,18 @@ impl Shape {
             Self::List(element) => Self::List(element.plain(is_stored).into()),
             Self::Map(key, value) => Self::Map(*key, value.plain(is_stored).into()),
             Self::Struct(members) => {
-                let plain = |it: &Member| Member { shape: it.shape.plain(is_stored), ..it.clone() };
+                let plain = |member: &Member| Member {
+                    shape: member.shape.plain(is_stored),
+                    ..member.clone()
+                };
                 Self::Struct(members.iter().map(plain).collect())
             }
             Self::Scalar(_) | Self::Json => self.clone(),
         }
     }
 
-    /// Replaces stored values by what they mean. One that does not fit becomes null, with a `flaw`.
+    /// Replaces the stored values in `cell` by what they mean. A value that does not fit becomes
+    /// null, and the first such sets `flaw`, which calls the value `name`.
     fn convert(&self, name: &str, cell: &mut Cell<'_>, flaw: &mut Option<String>) {
         match (self, cell) {
             (Self::Meant(meaning, stored), cell) => {
@@ -90,14 +95,14 @@ impl Shape {
                 });
             }
             (Self::List(element), Cell::Items(items)) => {
-                items.iter_mut().for_each(|item| element.convert(name, item, flaw));
+                for item in items {
+                    element.convert(name, item, flaw);
+                }
             }
             (Self::Map(_, value), Cell::Items(items)) => {
-                items
-                    .iter_mut()
-                    .skip(1)
-                    .step_by(2)
-                    .for_each(|item| value.convert(name, item, flaw));
+                for item in items.iter_mut().skip(1).step_by(2) {
+                    value.convert(name, item, flaw);
+                }
             }
             (Self::Struct(members), Cell::Items(items)) => {
                 for (member, item) in members.iter().zip(items) {
@@ -112,13 +117,13 @@ impl Shape {
 /// A field of a record, or a branch of a union.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The name of the field, or of the branch's type.
     pub name: String,
     /// The texts that identify it in other versions of the schema: its name and aliases.
     pub keys: Vec<String>,
     /// In Protobuf: the name of its message, and its number.
     pub number: Option<(String, i32)>,
-    /// Its type.
+    /// The type of the member's values.
     pub shape: Shape,
 }
 
@@ -155,6 +160,8 @@ impl Cell<'_> {
     /// A map, in which the last value of each key counts.
     pub(crate) fn map(entries: Vec<[Self; 2]>) -> Self {
         let mut seen = BTreeSet::new();
+        // Walk backwards, so that the first sight of a key is its last entry. `pop` then yields
+        // these flags in the entries' order.
         let mut is_last = Vec::from_iter(entries.iter().rev().map(|[key, _]| match key {
             Self::Long(number) => seen.insert(Err(i128::from(*number))),
             Self::Decimal(number) => seen.insert(Err(*number)),
@@ -167,6 +174,7 @@ impl Cell<'_> {
 
 /// The walk through the types of a schema, each of which has an `Id`.
 pub(crate) struct Walk<Id> {
+    /// The types from the root down to the current one.
     open: Vec<Id>,
     types: usize,
     pub(crate) has_meanings: bool,
@@ -177,14 +185,15 @@ impl<Id: PartialEq> Walk<Id> {
         Self { open: Vec::new(), types: 0, has_meanings }
     }
 
-    /// Gives a shape its meaning, unless its format has done so.
+    /// Wraps `stored` with its meaning, unless the format has already given it a type such as a
+    /// date.
     pub(crate) fn meant(&self, meaning: Option<Meaning>, stored: Shape) -> Shape {
         use Scalar::{Binary, Int, Long, String};
         let is_bare =
             matches!(stored, Shape::Scalar(Int | Long | String | Binary) | Shape::Struct(_));
-        match meaning.filter(|_| self.has_meanings && is_bare) {
-            Some(meaning) => Shape::Meant(meaning, stored.into()),
-            None => stored,
+        match meaning {
+            Some(meaning) if self.has_meanings && is_bare => Shape::Meant(meaning, stored.into()),
+            _ => stored,
         }
     }
 
@@ -202,6 +211,7 @@ impl<Id: PartialEq> Walk<Id> {
         if self.open.len() >= DEPTH_MAX || self.open.contains(&id) {
             return Ok(Shape::Json);
         }
+
         self.open.push(id);
         let shape = find(self)?;
         self.open.pop();
@@ -234,7 +244,8 @@ impl Schema {
         Ok(Decoding { shape, name: self.record_name(indexes), indexes: indexes.to_vec(), meant })
     }
 
-    /// Decodes a payload without its prefix. The text says what the cell lacks of it.
+    /// Decodes a payload without its prefix. The text, if any, says what of the payload the cell
+    /// lacks.
     pub fn cell<'a>(
         &'a self,
         decoding: &Decoding,
