@@ -59,8 +59,12 @@ async fn print_each(
             broker.rack.as_deref().unwrap_or("null"),
             broker.is_fenced
         );
-        let late = |_| Err(ClientError::Timeout(format!("No answer in {} ms.", wait.as_millis())));
-        match tokio::time::timeout(wait, cluster.node(id)).await.unwrap_or_else(late) {
+
+        let connected = match tokio::time::timeout(wait, cluster.node(id)).await {
+            Ok(connected) => connected,
+            Err(_) => Err(ClientError::Timeout(format!("No answer in {} ms.", wait.as_millis()))),
+        };
+        match connected {
             Ok(connection) => {
                 let offered = connection.versions().map(|(key, min, max)| (key, min..=max));
                 say(&format!("{head}(\n{}\n)\n", table(&offered.collect_map())));
@@ -76,11 +80,11 @@ async fn print_each(
 
 /// A line for each API that clients may use or that the broker supports.
 fn table(offered: &BTreeMap<i16, RangeInclusive<i16>>) -> String {
-    let known = ApiKey::all().filter(|key| key.is_served_by(ListenerKind::Broker));
+    let broker_apis = ApiKey::all().filter(|key| key.is_served_by(ListenerKind::Broker));
     let mut lines: BTreeMap<i16, String> =
-        known.map(|key| (key.code(), line(key, offered.get(&key.code())))).collect_map();
+        broker_apis.map(|key| (key.code(), line(key, offered.get(&key.code())))).collect_map();
     for (&code, versions) in offered {
-        let text = shown(versions);
+        let text = format_range(versions);
         lines.entry(code).or_insert_with(|| match ApiKey::from_code(code) {
             Some(key) => line(key, Some(versions)),
             None => format!("\tUNKNOWN({code}): {text}"),
@@ -89,20 +93,23 @@ fn table(offered: &BTreeMap<i16, RangeInclusive<i16>>) -> String {
     lines.into_values().collect::<Vec<_>>().join(",\n")
 }
 
+/// The line for one API: the versions that the node offers, and the latest that this tool can use.
 fn line(key: ApiKey, offered: Option<&RangeInclusive<i16>>) -> String {
     let name = format!("\t{}({})", key.name(), key.code());
     let Some(offered) = offered else { return format!("{name}: UNSUPPORTED") };
     let ours = key.versions();
     let latest = *offered.end().min(ours.end());
-    let usable = match () {
-        () if latest >= *offered.start().max(ours.start()) => format!("usable: {latest}"),
-        () if offered.end() < ours.start() => "unusable: node too old".to_owned(),
-        () => "unusable: node too new".to_owned(),
+    let usable = if latest >= *offered.start().max(ours.start()) {
+        format!("usable: {latest}")
+    } else if offered.end() < ours.start() {
+        "unusable: node too old".to_owned()
+    } else {
+        "unusable: node too new".to_owned()
     };
-    format!("{name}: {} [{usable}]", shown(offered))
+    format!("{name}: {} [{usable}]", format_range(offered))
 }
 
-fn shown(versions: &RangeInclusive<i16>) -> String {
+fn format_range(versions: &RangeInclusive<i16>) -> String {
     let min = versions.start();
     let max = versions.end();
     if min == max { min.to_string() } else { format!("{min} to {max}") }

@@ -41,10 +41,11 @@ pub(crate) fn run(args: &[String]) -> i32 {
         say(&TOOL.help().to_string());
         return 0;
     }
-    let expected = match TOOL.parse(args).and_then(|parsed| Expected::of(&parsed)) {
+    let expected = match TOOL.parse(args).and_then(|parsed| Expected::parse(&parsed)) {
         Ok(expected) => expected,
         Err(stop) => return stop.report(1),
     };
+
     match tool::run(test(&expected)) {
         Ok(Outcome::AsExpected) => {
             say("SUCCESS.\n");
@@ -82,7 +83,7 @@ struct Expected {
 }
 
 impl Expected {
-    fn of(parsed: &Parsed) -> Result<Self, Stop> {
+    fn parse(parsed: &Parsed) -> Result<Self, Stop> {
         // Java's `Boolean.parseBoolean`: all text but `true` is false.
         let is = |name| parsed.value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let nodes = TOOL.number::<i32>(parsed, "num-cluster-nodes")?.unwrap_or(0);
@@ -108,41 +109,43 @@ impl Expected {
 }
 
 async fn test(expected: &Expected) -> Result<Outcome, Exception> {
-    let start = (Instant::now(), Clock::System.now());
-    let records = SIZES.map(|size| payload(start.1, size));
+    let deadline = Instant::now() + TIME_LIMIT;
+    let start_ms = Clock::System.now();
+    let records = SIZES.map(|size| payload(start_ms, size));
     administer(expected).await?;
     produce(expected, &records).await?;
-    consume(expected, start, &records).await
+    consume(expected, start_ms, deadline, &records).await
 }
 
 /// A payload of `size` bytes, made of unique numbers counted from the current time.
 fn payload(now: Millis, size: usize) -> Vec<u8> {
-    (0..).step_by(8).take(size / 8).flat_map(|at: Millis| (now + at).to_be_bytes()).collect()
-}
-
-fn runtime(message: impl Into<String>) -> Exception {
-    Exception::plain(message)
+    (0..)
+        .step_by(8)
+        .take(size / 8)
+        .flat_map(|position: Millis| (now + position).to_be_bytes())
+        .collect()
 }
 
 /// Runs `attempt`, and checks that the feature is supported exactly if it is expected.
-async fn feature(
+async fn check_feature(
     name: &str,
     is_expected: bool,
     attempt: impl Future<Output = Result<(), Exception>>,
 ) -> Result<(), Exception> {
     let unsupported = tool::exception_class(ErrorCode::UnsupportedVersion);
     match attempt.await {
-        Err(thrown) if thrown.class == unsupported && is_expected => {
-            Err(runtime(format!("The cluster lacks {name}, against the expectation: {thrown}")))
-        }
+        Err(thrown) if thrown.class == unsupported && is_expected => Err(Exception::plain(
+            format!("The cluster lacks {name}, against the expectation: {thrown}"),
+        )),
         Err(thrown) if thrown.class == unsupported => Ok(()),
         Ok(()) if !is_expected => {
-            Err(runtime(format!("The cluster supports {name}, against the expectation.")))
+            Err(Exception::plain(format!("The cluster supports {name}, against the expectation.")))
         }
         other => other,
     }
 }
 
+/// Waits until the expected number of brokers is up, and checks the administrative features.
 async fn administer(expected: &Expected) -> Result<(), Exception> {
     let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "adminclient-1")?;
     let node = loop {
@@ -158,14 +161,15 @@ async fn administer(expected: &Expected) -> Result<(), Exception> {
         }
         tokio::time::sleep(RETRY).await;
     };
+
     let configs = describe_configs(&mut cluster, node);
-    feature("describeConfigsSupported", expected.describe_configs, configs).await?;
-    feature("createTopics", expected.create_topics, create_topic(&mut cluster)).await?;
+    check_feature("describeConfigsSupported", expected.describe_configs, configs).await?;
+    check_feature("createTopics", expected.create_topics, create_topic(&mut cluster)).await?;
     if expected.create_topics {
-        see_topic(&mut cluster).await?;
+        wait_for_topic(&mut cluster).await?;
     }
     let acls = describe_acls(&mut cluster);
-    feature("describeAclsSupported", expected.describe_acls, acls).await
+    check_feature("describeAclsSupported", expected.describe_acls, acls).await
 }
 
 async fn describe_configs(cluster: &mut Cluster, node: NodeId) -> Result<(), Exception> {
@@ -181,7 +185,7 @@ async fn create_topic(cluster: &mut Cluster) -> Result<(), Exception> {
 }
 
 /// Waits until the metadata lists the topic.
-async fn see_topic(cluster: &mut Cluster) -> Result<(), Exception> {
+async fn wait_for_topic(cluster: &mut Cluster) -> Result<(), Exception> {
     loop {
         let answer = cluster.metadata(None, false).await?;
         let mut topics = answer.topics.iter();
@@ -201,6 +205,7 @@ async fn describe_acls(cluster: &mut Cluster) -> Result<(), Exception> {
     Ok(acls::all(cluster).await.map(drop)?)
 }
 
+/// Sends `records`, and waits until they are acknowledged.
 async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Exception> {
     let mut properties = expected.properties.clone();
     if !expected.idempotence {
@@ -219,42 +224,48 @@ async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Excepti
     Ok(())
 }
 
+/// Checks the features of consumers, and that the topic begins with `records`. These were produced
+/// after `start_ms`, and must arrive by `deadline`.
 async fn consume(
     expected: &Expected,
-    start: (Instant, Millis),
+    start_ms: Millis,
+    deadline: Instant,
     records: &[Vec<u8>],
 ) -> Result<Outcome, Exception> {
     let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "consumer-1")?;
     let topics = [expected.topic.clone()];
     let metadata = cluster.metadata(Some(&topics), true).await?;
     check_cluster_id(expected, &metadata)?;
+
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let topic_partitions: Vec<_> = partitions
         .map(|partition| TopicPartition::new(expected.topic.clone(), partition.partition_index))
         .collect();
     if topic_partitions.is_empty() {
         let topic = &expected.topic;
-        return Err(runtime(format!("Expected at least one partition for topic {topic}")));
+        return Err(Exception::plain(format!("Expected at least one partition for topic {topic}")));
     }
-    let at = |time: Millis| {
+
+    let all_at = |time: Millis| {
         topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect_map()
     };
-    let times = offsets(&mut cluster, at(start.1));
-    feature("offsetsForTimes", expected.offsets_for_times, times).await?;
-    offsets(&mut cluster, at(EARLIEST)).await?;
-    offsets(&mut cluster, at(LATEST)).await?;
-    let seen = read(expected, start.0 + TIME_LIMIT).await?;
+    let times = offsets(&mut cluster, all_at(start_ms));
+    check_feature("offsetsForTimes", expected.offsets_for_times, times).await?;
+    offsets(&mut cluster, all_at(EARLIEST)).await?;
+    offsets(&mut cluster, all_at(LATEST)).await?;
+
+    let seen = read(expected, deadline).await?;
     let [first, second] = seen.as_slice() else {
-        return Err(runtime(format!("Timed out after {} ms.", TIME_LIMIT.as_millis())));
+        return Err(Exception::plain(format!("Timed out after {} ms.", TIME_LIMIT.as_millis())));
     };
     if records.first() != Some(first) {
-        return Err(runtime(
+        return Err(Exception::plain(
             "The first record is from another writer. The trial needs an empty topic.",
         ));
     }
     // Since KIP-74 a fetch returns the first batch whatever its size.
     if expected.record_too_large {
-        return Err(runtime(
+        return Err(Exception::plain(
             "A record above max.partition.fetch.bytes was delivered, against the expectation",
         ));
     }
@@ -267,8 +278,10 @@ async fn consume(
 
 fn check_cluster_id(expected: &Expected, metadata: &MetadataResponse) -> Result<(), Exception> {
     match (expected.cluster_id, &metadata.cluster_id) {
-        (true, None) => Err(runtime("The cluster has no id, against the expectation.")),
-        (false, Some(_)) => Err(runtime("The cluster has an id, against the expectation.")),
+        (true, None) => Err(Exception::plain("The cluster has no id, against the expectation.")),
+        (false, Some(_)) => {
+            Err(Exception::plain("The cluster has an id, against the expectation."))
+        }
         _ => Ok(()),
     }
 }
@@ -283,12 +296,13 @@ async fn offsets(
     Ok(())
 }
 
-/// The values of the topic's first two records, or fewer at the time limit.
+/// Reads the values of the topic's first two records, or of fewer if they do not come by `end`.
 async fn read(expected: &Expected, end: Instant) -> Result<Vec<Vec<u8>>, Exception> {
     let subject = Subject::Whole(expected.topic.clone(), Start::Time(EARLIEST));
     let mut settings = Consuming::new(subject, &expected.properties)?;
     settings.partition_bytes = FETCH_BYTES;
     let mut consumer = Consumer::new(settings);
+
     let mut seen = Vec::new();
     while seen.len() < SIZES.len() && Instant::now() < end {
         let Some(chunk) = consumer.poll(Some(end)).await? else { continue };
@@ -321,7 +335,8 @@ mod tests {
         let unsupported =
             || Exception::new(&tool::exception_class(ErrorCode::UnsupportedVersion), "no");
         let outcome = |is_expected, outcome: Result<(), Exception>| {
-            tool::run(feature("x", is_expected, async { outcome })).map_err(|thrown| thrown.message)
+            tool::run(check_feature("x", is_expected, async { outcome }))
+                .map_err(|thrown| thrown.message)
         };
         assert_eq!(outcome(true, Ok(())), Ok(()));
         assert_eq!(outcome(false, Err(unsupported())), Ok(()));
@@ -333,6 +348,6 @@ mod tests {
             outcome(false, Ok(())),
             Err("The cluster supports x, against the expectation.".to_owned())
         );
-        assert_eq!(outcome(false, Err(runtime("else"))), Err("else".to_owned()));
+        assert_eq!(outcome(false, Err(Exception::plain("else"))), Err("else".to_owned()));
     }
 }

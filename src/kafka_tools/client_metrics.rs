@@ -23,11 +23,14 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
     let work = async {
         let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
-        match () {
-            () if given.has("alter") => alter(&mut cluster, &given).await,
-            () if given.has("describe") => describe(&mut cluster, &given).await,
-            () if given.has("delete") => delete(&mut cluster, &given).await,
-            () => list(&mut cluster).await,
+        if given.has("alter") {
+            alter(&mut cluster, &given).await
+        } else if given.has("describe") {
+            describe(&mut cluster, &given).await
+        } else if given.has("delete") {
+            delete(&mut cluster, &given).await
+        } else {
+            list(&mut cluster).await
         }
     };
     let done = tool::run(work).inspect_err(|thrown| thrown.copy_for_kafka("client metrics"));
@@ -45,6 +48,7 @@ fn options(args: &[String]) -> Result<Given, Stop> {
     given.exclude("delete", &others)?;
     given.exclude("describe", &others)?;
     given.exclude("list", &["name", "generate-name", "interval", "match", "metrics"])?;
+
     if given.has("alter") && given.has("name") == given.has("generate-name") {
         return wrong("--alter needs either --name or --generate-name.");
     }
@@ -54,6 +58,7 @@ fn options(args: &[String]) -> Result<Given, Stop> {
     Ok(given)
 }
 
+/// Sets the settings that the options give, in the named subscription or in one with a random name.
 async fn alter(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let name = match given.value("name")? {
         Some(name) => name.to_owned(),
@@ -77,27 +82,29 @@ fn change(name: &str, value: &str) -> AlterableConfig {
     settings::operation(name, Some(value.to_owned()), value.is_empty())
 }
 
+/// Deletes a subscription by deleting all of its settings.
 async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let name = given.value("name")?.unwrap_or_default().to_owned();
-    let known = settings_of(cluster, &name).await?;
-    let configs = known.iter().map(|config| change(&config.name, ""));
+    let current = settings_of(cluster, &name).await?;
+    let configs = current.iter().map(|config| change(&config.name, ""));
     settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
     say(&format!("Deleted client metrics config for {name}.\n"));
     Ok(())
 }
 
 async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
-    let known = settings::resources(cluster, CLIENT_METRICS).await?;
+    let existing = settings::resources(cluster, CLIENT_METRICS).await?;
     let wanted = match given.value("name")? {
-        Some(name) if !known.iter().any(|known| known == name) => {
+        Some(name) if !existing.iter().any(|subscription| subscription == name) => {
             say(&format!(
                 "The client metric resource {name} doesn't exist and doesn't have dynamic config.\n"
             ));
             return Ok(());
         }
         Some(name) => vec![name.to_owned()],
-        None => known,
+        None => existing,
     };
+
     for name in wanted {
         let mut text = format!("Client metrics configs for {name} are:\n");
         for config in settings_of(cluster, &name).await? {
@@ -117,6 +124,6 @@ async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
 
 async fn settings_of(cluster: &mut Cluster, name: &str) -> Result<Vec<Setting>, Exception> {
     let mut configs = settings::describe(cluster, CLIENT_METRICS, name, Scope::All).await?;
-    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    configs.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(configs)
 }

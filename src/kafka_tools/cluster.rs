@@ -29,6 +29,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
+/// Runs the subcommand. `id` is the node to unregister.
 fn execute(parsed: &Parsed, id: Option<NodeId>) -> Result<(), Exception> {
     let mut file = parsed.value("command-config");
     if let Some(old) = parsed.value("config") {
@@ -37,6 +38,7 @@ fn execute(parsed: &Parsed, id: Option<NodeId>) -> Result<(), Exception> {
         );
         file = Some(old);
     }
+
     let mut cluster = tool::cluster_of(parsed, file)?;
     tool::run(async {
         match parsed.command {
@@ -62,7 +64,7 @@ async fn cluster_id(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Except
 async fn unregister(cluster: &mut Cluster, broker_id: NodeId) -> Result<(), Exception> {
     let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
     let outcome = cluster.ask(&request).await?.checked().map(drop);
-    report(("Broker", "broker"), broker_id, outcome)
+    report_unregistration("Broker", "broker", broker_id, outcome)
 }
 
 async fn unregister_controller(
@@ -70,12 +72,19 @@ async fn unregister_controller(
     controller_id: NodeId,
 ) -> Result<(), Exception> {
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
-    report(("Controller", "controller"), controller_id, cluster.call(&request).await.map(drop))
+    report_unregistration(
+        "Controller",
+        "controller",
+        controller_id,
+        cluster.call(&request).await.map(drop),
+    )
 }
 
-/// Prints whether the node was unregistered. A cluster without the API is not a failure.
-fn report(
-    (name, kind): (&str, &str),
+/// Prints whether the node was unregistered. A cluster without the API is not a failure. `name` and
+/// `kind` are the kind of node, with and without a capital.
+fn report_unregistration(
+    name: &str,
+    kind: &str,
     id: NodeId,
     outcome: Result<(), ClientError>,
 ) -> Result<(), Exception> {
@@ -108,15 +117,19 @@ async fn list_endpoints(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Ex
     Ok(())
 }
 
+/// The table of `list-endpoints`. That of controllers has no column `STATE`.
 fn table(nodes: &[DescribeClusterBroker], controllers: bool) -> String {
-    let host = nodes.iter().map(|node| node.host.len()).max().unwrap_or(100);
+    let host_width = nodes.iter().map(|node| node.host.len()).max().unwrap_or(100);
     let racks = nodes.iter().filter_map(|node| node.rack.as_ref());
-    let rack = racks.map(String::len).max().unwrap_or(10);
+    let rack_width = racks.map(String::len).max().unwrap_or(10);
     let row = |cells: [&str; 6]| {
         let [id, name, port, rack_name, state, kind] = cells;
         let state = if controllers { String::new() } else { format!("{state:<10} ") };
-        format!("{id:<10} {name:<host$} {port:<10} {rack_name:<rack$} {state}{kind:<15}\n")
+        format!(
+            "{id:<10} {name:<host_width$} {port:<10} {rack_name:<rack_width$} {state}{kind:<15}\n"
+        )
     };
+
     let mut text = row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for node in nodes {
         let id = node.broker_id.to_string();

@@ -13,7 +13,7 @@ pub(crate) struct Table<'a, R> {
 }
 
 impl<'a, R> Table<'a, R> {
-    pub(crate) const fn of(rows: &'a [R]) -> Self {
+    pub(crate) const fn new(rows: &'a [R]) -> Self {
         Self { rows, columns: Vec::new() }
     }
 
@@ -66,7 +66,7 @@ impl<'a, R> Table<'a, R> {
     }
 
     pub(crate) fn text(self) -> String {
-        let line = |at: usize| self.columns.iter().map(move |cells| &*cells[at]).chain(["\n"]);
+        let line = |row: usize| self.columns.iter().map(move |cells| &*cells[row]).chain(["\n"]);
         (0..=self.rows.len()).flat_map(line).collect()
     }
 }
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn only_fitting_columns_grow_with_their_cells() {
-        let table = Table::of(&["a", "žluť"]).at_least("A", 2, |it| it).fixed("B", 2, |it| it);
+        let table = Table::new(&["a", "žluť"]).at_least("A", 2, |it| it).fixed("B", 2, |it| it);
         let text = table.when(false, |more| more.fit("C", |it| it)).last("D", |it| it.len());
         assert_eq!(text, "A    B  D\na    a  1\nžluť žluť 6\n");
     }

@@ -28,10 +28,13 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 struct Options {
     consumer: Settings,
+    /// The number of records after which the tool exits.
     records: u64,
+    /// Whether to print a line for each interval, instead of one at the end.
     detailed: bool,
     hide_header: bool,
     interval: Duration,
+    /// The longest wait for a record.
     timeout: Duration,
 }
 
@@ -81,6 +84,7 @@ pub(super) fn warn_of_timeout(timeout: Duration) {
     ));
 }
 
+/// Builds the consumer's settings from the properties and the options, which override them.
 fn settings(given: &Given) -> Result<Settings, Exception> {
     let files = ["consumer.config", "command-config"];
     let mut properties = tool::properties_given(given, &files, &["command-property"])?;
@@ -88,6 +92,7 @@ fn settings(given: &Given) -> Result<Settings, Exception> {
         Some(topic) => Subject::Topic(topic.to_owned()),
         None => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
+
     let mut random = [0; 4];
     let _ = getrandom::fill(&mut random);
     let generated = || format!("perf-consumer-{}", u32::from_le_bytes(random) % 100_000);
@@ -99,6 +104,7 @@ fn settings(given: &Given) -> Result<Settings, Exception> {
     if !has_id {
         set("client.id", "perf-consumer-client");
     }
+
     for (option, name) in [
         ("fetch-size", "max.partition.fetch.bytes"),
         ("socket-buffer-size", "receive.buffer.bytes"),
@@ -125,6 +131,7 @@ impl Consumed {
     }
 }
 
+/// Consumes until there are enough records or none comes in time, and prints the figures.
 async fn consume(options: Options) -> Result<(), Exception> {
     if !options.hide_header {
         say(if options.detailed { DETAILED_HEADER } else { HEADER });
@@ -132,82 +139,90 @@ async fn consume(options: Options) -> Result<(), Exception> {
     let mut consumer = Consumer::new(options.consumer);
     let start = Instant::now();
     let started = Clock::System.now();
-    let mut joining = Some(start);
+
+    // When the current rebalance began. The first one is the joining of the group.
+    let mut rebalance_start = Some(start);
     // The time spent in rebalances: in total, and since the last progress line.
     let mut rebalanced = Duration::ZERO;
-    let mut lately = Duration::ZERO;
-    let mut all = Consumed::default();
-    let mut told = Consumed::default();
+    let mut rebalanced_since_line = Duration::ZERO;
+    let mut total = Consumed::default();
+    let mut at_last_line = Consumed::default();
     let mut last_record = start;
     let mut last_line = start;
     let mut progress = Progress::new("records", options.records);
-    while all.records < options.records && last_record.elapsed() <= options.timeout {
+
+    while total.records < options.records && last_record.elapsed() <= options.timeout {
         let end = last_record + options.timeout;
         let chunk = consumer.poll(Some(end.min(last_line + options.interval))).await?;
         while let Some(event) = consumer.event() {
             match event {
                 Event::Assigned(_) => {
-                    let took = joining.take().map_or(Duration::ZERO, |at| at.elapsed());
+                    let took =
+                        rebalance_start.take().map_or(Duration::ZERO, |began| began.elapsed());
                     rebalanced += took;
-                    lately += took;
+                    rebalanced_since_line += took;
                 }
-                Event::Revoked(_) => joining = Some(Instant::now()),
+                Event::Revoked(_) => rebalance_start = Some(Instant::now()),
             }
         }
+
         if let Some(chunk) = chunk {
-            count(&mut consumer, &chunk, &mut all)?;
+            count(&mut consumer, &chunk, &mut total)?;
             last_record = Instant::now();
-            progress.at(all.records / 1024 * 1024);
+            progress.at(total.records / 1024 * 1024);
         }
+
         if last_line.elapsed() >= options.interval {
             if options.detailed {
                 let now = stamp(Clock::System.now());
-                let figures = figures(all, told, last_line.elapsed(), lately);
+                let figures =
+                    figures(total, at_last_line, last_line.elapsed(), rebalanced_since_line);
                 say(&format!("{now}, 0, {figures}\n"));
             }
-            told = all;
-            lately = Duration::ZERO;
+            at_last_line = total;
+            rebalanced_since_line = Duration::ZERO;
             last_line = Instant::now();
         }
     }
+
     let elapsed = start.elapsed();
     progress.end();
     consumer.close().await;
-    if all.records < options.records {
+    if total.records < options.records {
         warn_of_timeout(options.timeout);
     }
     if !options.detailed {
         let ended = started + i64::try_from(elapsed.as_millis()).unwrap_or(0);
-        let figures = figures(all, Consumed::default(), elapsed, rebalanced);
+        let figures = figures(total, Consumed::default(), elapsed, rebalanced);
         say(&format!("{}, {}, {figures}\n", stamp(started), stamp(ended)));
     }
     Ok(())
 }
 
-fn count(consumer: &mut Consumer, chunk: &Chunk, all: &mut Consumed) -> Result<(), Exception> {
+fn count(consumer: &mut Consumer, chunk: &Chunk, total: &mut Consumed) -> Result<(), Exception> {
     let next = chunk.records(|_, record| {
-        all.add(record);
+        total.add(record);
         ControlFlow::Continue(())
     })?;
     consumer.mark_consumed(chunk, next);
     Ok(())
 }
 
-/// The columns of a line: totals, and rates since `before`, both over `elapsed` and over the part of it that was not
-/// spent on rebalances.
-fn figures(all: Consumed, before: Consumed, elapsed: Duration, rebalanced: Duration) -> String {
+/// Formats the columns of a line: the totals, and the rates since `before`. Each rate is given
+/// over `elapsed`, and over the part of that time that was not spent on rebalances.
+fn figures(total: Consumed, before: Consumed, elapsed: Duration, rebalanced: Duration) -> String {
     let fetching = elapsed.saturating_sub(rebalanced);
     // The fetch time is zero if a rebalance has taken the whole interval since the last line.
     let per = |amount: f64, time: Duration| {
         if time.is_zero() { 0.0 } else { amount / time.as_secs_f64().max(0.001) }
     };
-    let records = (all.records - before.records) as f64;
-    let bytes = megabytes(all.bytes - before.bytes);
+    let records = (total.records - before.records) as f64;
+    let bytes = megabytes(total.bytes - before.bytes);
     format!(
         "{:.4}, {:.4}, {}, {:.4}, {}, {}, {:.4}, {:.4}",
-        megabytes(all.bytes),
+        megabytes(total.bytes),
         per(bytes, elapsed),
-        all.records,
+        total.records,
         per(records, elapsed),
         rebalanced.as_millis(),
         fetching.as_millis(),

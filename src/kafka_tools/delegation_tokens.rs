@@ -44,6 +44,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Checks that each action has the options that it needs, and none of those that it excludes.
 fn check(given: &Given) -> Result<(), Stop> {
     given.require(&["bootstrap-server", "command-config"])?;
     for (action, needs, excludes) in [
@@ -87,35 +88,40 @@ fn principals(given: &Given, option: &str) -> Result<Vec<(String, String)>, Exce
     given.values(option).into_iter().map(principal).collect()
 }
 
-fn shown(principals: &[(String, String)]) -> String {
+fn format_principals(principals: &[(String, String)]) -> String {
     let names: Vec<_> = principals.iter().map(|(kind, name)| format!("{kind}:{name}")).collect();
     format!("[{}]", names.join(", "))
 }
 
+/// Creates a token and prints it. Without `--owner-principal` it belongs to the user.
 async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let renewers = principals(given, "renewer-principal")?;
     let max_lifetime_ms = given.number::<i64>("max-life-time-period")?.unwrap_or(-1);
     say(&format!(
         "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}\n",
-        shown(&renewers)
+        format_principals(&renewers)
     ));
+
     let owner = principals(given, "owner-principal")?.into_iter().next();
     let (owner_type, owner_name) = owner.unwrap_or_default();
-    let renewer = |(principal_type, principal_name)| CreatableRenewers {
-        principal_type,
-        principal_name,
-        ..Default::default()
-    };
-    let renewers_shown = shown(&renewers);
+    let renewers_shown = format_principals(&renewers);
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some(owner_type),
         owner_principal_name: Some(owner_name),
-        renewers: renewers.into_iter().map(renewer).collect(),
+        renewers: renewers
+            .into_iter()
+            .map(|(principal_type, principal_name)| CreatableRenewers {
+                principal_type,
+                principal_name,
+                ..Default::default()
+            })
+            .collect(),
         max_lifetime_ms,
         ..Default::default()
     };
     let answer = cluster.ask(&request).await?;
     ClientError::check(answer.error_code, None).map_err(Exception::from)?;
+
     say(&format!("Created delegation token with tokenId : {}\n", answer.token_id));
     let token = DescribedDelegationToken {
         principal_type: answer.principal_type,
@@ -169,21 +175,21 @@ fn row(token: &DescribedDelegationToken, renewers: &str) -> String {
 }
 
 /// A time to the minute, as the tool prints it.
-fn minute(at: Millis) -> String {
-    time::iso(at).chars().take("2026-08-01T12:34".len()).collect()
+fn minute(time_ms: Millis) -> String {
+    time::iso(time_ms).chars().take("2026-08-01T12:34".len()).collect()
 }
 
-/// The value of an option, decoded from base64.
+/// Returns the value of `--hmac` as it may be printed, and its bytes, decoded from base64.
 fn hmac(given: &Given) -> Result<(String, Bytes), Exception> {
     let text = given.value("hmac")?.unwrap_or_default().to_owned();
     let bytes = STANDARD.decode(&text).map_err(|_| Exception::plain("Illegal base64 character"))?;
     // Kafka's tool prints the secret.
-    let shown = if vltava_tools::convention::is_kafkas() {
+    let printable = if vltava_tools::convention::is_kafkas() {
         text
     } else {
         vltava_protocol::events::HIDDEN.to_owned()
     };
-    Ok((shown, bytes.into()))
+    Ok((printable, bytes.into()))
 }
 
 async fn renew(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
@@ -215,13 +221,18 @@ async fn expire(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     Ok(())
 }
 
+/// Prints the tokens of the given owners, or without any those that the user may see.
 async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let owners = principals(given, "owner-principal")?;
     if owners.is_empty() {
         say("Calling describe token operation for current user.\n")
     } else {
-        say(&format!("Calling describe token operation for owners: {}\n", shown(&owners)))
+        say(&format!(
+            "Calling describe token operation for owners: {}\n",
+            format_principals(&owners)
+        ))
     }
+
     let owner = |(principal_type, principal_name)| DescribeDelegationTokenOwner {
         principal_type,
         principal_name,
@@ -231,6 +242,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
     let answer = cluster.ask(&request).await?;
     ClientError::check(answer.error_code, None).map_err(Exception::from)?;
+
     let mut text = format!("Total number of tokens : {}{}", answer.tokens.len(), headers());
     for token in answer.tokens {
         let renewers: Vec<_> = token
@@ -238,7 +250,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
             .iter()
             .map(|renewer| (renewer.principal_type.clone(), renewer.principal_name.clone()))
             .collect();
-        text.push_str(&row(&token, &shown(&renewers)));
+        text.push_str(&row(&token, &format_principals(&renewers)));
     }
     say(&text);
     Ok(())

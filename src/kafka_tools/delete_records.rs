@@ -25,14 +25,18 @@ pub(crate) fn run(args: &[String]) -> i32 {
     tool::outcome(execute(args), &USAGE)
 }
 
+/// Deletes the records, and prints each partition's new low watermark or its error. As in Kafka, an
+/// error in a partition does not fail the tool by itself.
 fn execute(args: &[String]) -> Result<(), Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["bootstrap-server", "offset-json-file"])?;
     let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
     let offsets = offsets(&given)?;
+
     say("Executing records delete operation\n");
     let marks = tool::run(delete(&mut cluster, offsets));
     say("Records delete operation completed:\n");
+
     let mut shortened = Vec::new();
     for (partition, mark) in marks {
         match mark {
@@ -49,6 +53,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
             Err(thrown) => format!("partition: {partition}\terror: {thrown}\n"),
         });
     }
+
     tool::run(crate::destroyed::tell(&mut cluster, "Deleted the records of", &shortened));
     Ok(())
 }
@@ -57,13 +62,16 @@ fn execute(args: &[String]) -> Result<(), Stop> {
 fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception> {
     let text = user_file::read_text(given.value("offset-json-file")?.unwrap_or_default())?;
     let listed = parse(&text)?;
-    let twice = joined(duplicates(listed.iter().map(|(partition, _)| partition.to_string())));
-    if twice.is_empty() {
+    let repeated = joined(duplicates(listed.iter().map(|(partition, _)| partition.to_string())));
+    if repeated.is_empty() {
         return Ok(listed.into_iter().collect_map());
     }
-    Err(Exception::plain(format!("Offset json file contains duplicate topic partitions: {twice}")))
+    Err(Exception::plain(format!(
+        "Offset json file contains duplicate topic partitions: {repeated}"
+    )))
 }
 
+/// Parses the file of `--offset-json-file`.
 fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
     let refuse = |why: &str| Exception::plain(why);
     let file =
@@ -83,50 +91,55 @@ fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
     json::entries(&file, "partitions", entry)
 }
 
+/// The new low watermark of each partition, or the reason why its records were not deleted.
 type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
 
-/// Sends DeleteRecords to the partitions' leaders, and retries transient errors.
-async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset>) -> Marks {
+/// Sends DeleteRecords to the partitions' leaders, and retries transient errors until the deadline.
+async fn delete(cluster: &mut Cluster, mut pending: BTreeMap<TopicPartition, Offset>) -> Marks {
     let mut marks = Marks::new();
     let mut pause = Pause::until(cluster.deadline());
     loop {
-        let round = round(cluster, &left).await;
-        for (partition, outcome) in round {
+        for (partition, outcome) in send_round(cluster, &pending).await {
             match outcome {
                 Err(error) if error.is_retriable() => {}
                 Err(error) => {
-                    left.remove(&partition);
+                    pending.remove(&partition);
                     marks.insert(partition, Err(error.into()));
                 }
                 Ok(mark) => {
-                    left.remove(&partition);
+                    pending.remove(&partition);
                     marks.insert(partition, Ok(mark));
                 }
             }
         }
-        if left.is_empty() || !pause.again().await {
+        if pending.is_empty() || !pause.again().await {
             break;
         }
     }
-    let late = |_| Err(tool::call_timed_out(cluster));
-    marks.extend(left.into_iter().map(|(partition, offset)| (partition, late(offset))));
+
+    for partition in pending.into_keys() {
+        marks.insert(partition, Err(tool::call_timed_out(cluster)));
+    }
     marks
 }
 
-async fn round(
+/// Sends one DeleteRecords to each leader. The partitions of a leader that does not answer get no
+/// outcome, and so stay pending.
+async fn send_round(
     cluster: &mut Cluster,
-    left: &BTreeMap<TopicPartition, Offset>,
+    pending: &BTreeMap<TopicPartition, Offset>,
 ) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
-    if let Err(error) = topics::refresh(cluster, left.keys()).await {
+    if let Err(error) = topics::refresh(cluster, pending.keys()).await {
         let why = error.to_string();
         let failed = |topic_partition: &TopicPartition| {
             (topic_partition.clone(), Err(ClientError::Timeout(why.clone())))
         };
-        return left.keys().map(failed).collect();
+        return pending.keys().map(failed).collect();
     }
+
     let mut outcomes = Vec::new();
     let mut leaders: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
-    for (topic_partition, &offset) in left {
+    for (topic_partition, &offset) in pending {
         let Some(leader) = cluster.leader(&topic_partition.topic, topic_partition.partition) else {
             let error = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
             outcomes.push((topic_partition.clone(), Err(error)));
@@ -134,14 +147,16 @@ async fn round(
         };
         leaders.entry(leader).or_default().push((topic_partition, offset));
     }
+
     for (leader, offsets) in leaders {
         let request = partitions::delete_records_request(offsets, TIMEOUT_MS);
         let asked = async { cluster.node(leader).await?.ask(&request).await };
         let Ok(answer) = asked.await else { continue };
         for topic in answer.topics {
-            outcomes.extend(topic.partitions.iter().map(|one| {
-                let mark = ClientError::check(one.error_code, None).map(|()| one.low_watermark);
-                (TopicPartition::new(&topic.name, one.partition_index), mark)
+            outcomes.extend(topic.partitions.iter().map(|result| {
+                let mark =
+                    ClientError::check(result.error_code, None).map(|()| result.low_watermark);
+                (TopicPartition::new(&topic.name, result.partition_index), mark)
             }));
         }
     }

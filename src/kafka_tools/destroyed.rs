@@ -13,18 +13,21 @@ use vltava_tools::complain;
 const ASK_MAX: Duration = Duration::from_secs(2);
 const NAMED_MAX: usize = 20;
 
-/// `done` is the beginning of the sentence, such as `Deleted the topic`, and `names` complete it.
+/// Says what was destroyed, and whether it can be undone. `done` is the beginning of the sentence,
+/// such as `Deleted the topic`, and `names` complete it.
 pub(crate) async fn tell(cluster: &mut Cluster, done: &str, names: &[String]) {
     if names.is_empty() || !vltava_tools::output::may_remark() {
         return;
     }
+
     let mut listed = names[..names.len().min(NAMED_MAX)].join(", ");
     if names.len() > NAMED_MAX {
         listed += &format!(" and {} more", names.len() - NAMED_MAX);
     }
-    let (id, is_on) = timeout(ASK_MAX, ask(cluster)).await.ok().flatten().unwrap_or_default();
+
+    let (id, has_undo) = timeout(ASK_MAX, ask(cluster)).await.ok().flatten().unwrap_or_default();
     let place = format!("{id} at {}", cluster.bootstrap().join(","));
-    let undo = match is_on {
+    let undo = match has_undo {
         Some(false) => "This cannot be taken back, because undo is off there (undo.window.ms).",
         Some(true) => "If that was a mistake, 'vltava undo' shows how to take it back.",
         None => "If undo is on there, 'vltava undo' shows how to take it back.",
@@ -34,9 +37,10 @@ pub(crate) async fn tell(cluster: &mut Cluster, done: &str, names: &[String]) {
 
 /// The cluster's id, and whether undo is on, if the user may know that.
 async fn ask(cluster: &mut Cluster) -> Option<(String, Option<bool>)> {
-    let found = cluster.metadata(Some(&[]), false).await.ok()?;
-    let broker = found.brokers.first()?.node_id.to_string();
+    let metadata = cluster.metadata(Some(&[]), false).await.ok()?;
+    let broker = metadata.brokers.first()?.node_id.to_string();
     let values = settings::values(cluster, settings::BROKER, &broker, &[WINDOW]).await.ok();
-    let is_on = values.map(|it| it.get(WINDOW).cloned().flatten().is_some_and(|ms| ms != "0"));
-    Some((found.cluster_id.unwrap_or_default(), is_on))
+    let has_undo =
+        values.map(|values| values.get(WINDOW).cloned().flatten().is_some_and(|ms| ms != "0"));
+    Some((metadata.cluster_id.unwrap_or_default(), has_undo))
 }

@@ -38,18 +38,22 @@ pub(crate) fn run(args: &[String]) -> i32 {
 struct Options {
     given: Given,
     records: u64,
+    /// The size of each value, in bytes.
     size: usize,
     key_size: usize,
     headers: usize,
     header_key_size: usize,
+    /// The size of each header's value; negative for null.
     header_size: i64,
     properties: Properties,
 }
 
+/// Parses and checks the command line.
 fn options(args: &[String]) -> Result<Options, Stop> {
-    let args = named(args)?;
+    let args = with_option_names(args)?;
     let given = USAGE.parse_some(&args)?;
     given.require(&["bootstrap-server", "topic", "num-records", "producer-acks", "record-size"])?;
+
     let number =
         |name| -> Result<i64, Exception> { Ok(given.number::<i32>(name)?.map_or(0, i64::from)) };
     let unsigned = |name| Ok::<_, Exception>(usize::try_from(number(name)?).unwrap_or(0));
@@ -64,6 +68,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     if records <= 0 {
         return Err(Stop::Usage("Value for --num-records must be positive.".to_owned()));
     }
+
     let properties = given.value("command-config")?.map(tool::properties_of).transpose()?;
     Ok(Options {
         records: u64::try_from(records).unwrap_or(0),
@@ -78,7 +83,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
 }
 
 /// Converts the deprecated positional command line to named options.
-fn named(args: &[String]) -> Result<Vec<String>, Stop> {
+fn with_option_names(args: &[String]) -> Result<Vec<String>, Stop> {
     if args.is_empty() || args.iter().any(|arg| arg.starts_with("--")) {
         return Ok(args.to_vec());
     }
@@ -97,11 +102,13 @@ fn named(args: &[String]) -> Result<Vec<String>, Stop> {
     Ok(pairs.flat_map(|(name, value)| [(*name).to_owned(), value.clone()]).collect())
 }
 
+/// Sends one record at a time, waits until the consumer gets it back, and reports the latencies.
 async fn measure(options: Options) -> Result<(), Exception> {
     let topic = options.given.value("topic")?.unwrap_or_default().to_owned();
     let bootstrap = options.given.value("bootstrap-server")?.unwrap_or_default().to_owned();
     let acks = options.given.value("producer-acks")?.unwrap_or("all").to_owned();
-    create(&bootstrap, &topic, &options.properties).await?;
+    create_if_missing(&bootstrap, &topic, &options.properties).await?;
+
     let mut properties = options.properties.clone();
     properties.push(("bootstrap.servers".to_owned(), bootstrap));
     properties.push(("acks".to_owned(), acks));
@@ -111,10 +118,12 @@ async fn measure(options: Options) -> Result<(), Exception> {
     let mut consumer = Consumer::new(settings);
     // The first poll finds the end offsets of the partitions.
     consumer.poll(Some(Instant::now() + Duration::from_millis(1))).await?;
+
     let mut settings = ProducerSettings::new(&properties)?;
     settings.writing.send_now = true;
     settings.writing.linger = Duration::ZERO;
     let mut producer: Producer<()> = settings.producer(&topic);
+
     let mut latencies = Vec::with_capacity(usize::try_from(options.records).unwrap_or(0));
     let mut total = Duration::ZERO;
     let letters = vec![b'x'; options.size.max(options.key_size).max(options.header_key_size)];
@@ -122,6 +131,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
     let header_value = vec![b'h'; usize::try_from(options.header_size).unwrap_or(0)];
     let header_value = (options.header_size >= 0).then_some(header_value.as_slice());
     let headers = vec![(part(options.header_key_size), header_value); options.headers];
+
     let mut progress = Progress::beside_output("records", options.records);
     for number in 0..options.records {
         progress.at(number);
@@ -132,6 +142,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
             value: Some(part(options.size)),
             headers: &headers,
         };
+
         producer.send(record, ()).await?;
         producer.flush().await;
         if let Some(done) = producer.done() {
@@ -141,6 +152,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
             return Err(Exception::plain("The record has not come back within 60000 ms"));
         };
         check(&chunk, &record)?;
+
         let elapsed = start.elapsed();
         if number % 1000 == 0 {
             say(&format!("{number}\t{}\n", elapsed.as_secs_f64() * 1000.0));
@@ -148,17 +160,22 @@ async fn measure(options: Options) -> Result<(), Exception> {
         total += elapsed;
         latencies.push(elapsed.as_millis());
     }
+
     progress.end();
     report(total, latencies);
     consumer.close().await;
     Ok(())
 }
 
-async fn create(bootstrap: &str, topic: &str, properties: &Properties) -> Result<(), Exception> {
+async fn create_if_missing(
+    bootstrap: &str,
+    topic: &str,
+    properties: &Properties,
+) -> Result<(), Exception> {
     let mut cluster = tool::cluster(bootstrap, properties, "e2e-latency")?;
     let names = [topic.to_owned()];
-    let known = cluster.metadata(Some(&names), false).await?;
-    if known.topics.iter().all(|topic| topic.error_code == 0) {
+    let metadata = cluster.metadata(Some(&names), false).await?;
+    if metadata.topics.iter().all(|topic| topic.error_code == 0) {
         return Ok(());
     }
     say(&format!("Creating the topic \"{topic}\" with one partition and one replica\n"));
@@ -189,13 +206,18 @@ fn check(chunk: &Chunk, sent: &Record<'_>) -> Result<(), Exception> {
 
 fn report(total: Duration, mut latencies: Vec<u128>) {
     latencies.sort_unstable();
-    let at = |part: f64| {
-        let index = (latencies.len() as f64 * part) as usize;
+    let percentile = |fraction: f64| {
+        let index = (latencies.len() as f64 * fraction) as usize;
         latencies.get(index).copied().unwrap_or(0)
     };
     let average = total.as_secs_f64() * 1000.0 / latencies.len().max(1) as f64;
     say(&format!("Avg latency: {average:.4} ms\n"));
-    say(&format!("Percentiles: 50th = {}, 99th = {}, 99.9th = {}\n", at(0.5), at(0.99), at(0.999)));
+    say(&format!(
+        "Percentiles: 50th = {}, 99th = {}, 99.9th = {}\n",
+        percentile(0.5),
+        percentile(0.99),
+        percentile(0.999)
+    ));
     if latencies.is_empty() {
         complain("nothing was measured\n");
     }

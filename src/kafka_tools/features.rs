@@ -61,24 +61,22 @@ fn print_mapping(parsed: &Parsed) -> Result<(), Exception> {
     Ok(())
 }
 
+/// Prints the features on which each of the given `name=level` depends.
 fn dependencies(features: &[String]) -> Result<(), Exception> {
     for text in features {
         let (name, level) = name_and_level(text)?;
-        let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING);
         let line = if name == METADATA_VERSION {
-            let version = version
-                .into_iter()
+            let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
                 .find(|version| version.level() == level)
                 .ok_or_else(|| Exception::plain(format!("Unknown metadata.version {level}")))?;
             format!("{name}={level} ({version}) has no dependencies.")
         } else {
-            let feature = Feature::find(&name);
-            let feature =
-                feature.ok_or_else(|| Exception::plain(format!("Unknown feature: {name}")))?;
-            let known = feature.level(level);
-            let missing =
-                || Exception::plain(format!("No feature:{name} with feature level {level}"));
-            requirements(&name, level, known.ok_or_else(missing)?)
+            let feature = Feature::find(&name)
+                .ok_or_else(|| Exception::plain(format!("Unknown feature: {name}")))?;
+            let feature_level = feature.level(level).ok_or_else(|| {
+                Exception::plain(format!("No feature:{name} with feature level {level}"))
+            })?;
+            requirements(&name, level, feature_level)
         };
         say(&format!("{line}\n"));
     }
@@ -100,6 +98,7 @@ fn name_and_level(text: &str) -> Result<(String, i16), Exception> {
     }
 }
 
+/// Prints the supported and the finalized levels of all features, as `node` or any node has them.
 async fn describe(
     cluster: &mut Cluster,
     parsed: &Parsed,
@@ -110,6 +109,7 @@ async fn describe(
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()
     };
+
     let answer = match node {
         Some(id) => {
             let nodes = cluster.describe(parsed.has("bootstrap-controller"), true).await?.brokers;
@@ -121,13 +121,15 @@ async fn describe(
         }
         None => cluster.ask(&request).await?,
     };
+
     ClientError::check(answer.error_code, None)?;
     say(&table(&answer));
     Ok(())
 }
 
+/// The output of `describe`: a line for each supported feature, sorted by name.
 fn table(answer: &ApiVersionsResponse) -> String {
-    let shown = |name: &str, level: i16| match name {
+    let format_level = |name: &str, level: i16| match name {
         METADATA_VERSION => {
             let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
                 .find(|version| version.level() == level);
@@ -136,29 +138,37 @@ fn table(answer: &ApiVersionsResponse) -> String {
         _ => level.to_string(),
     };
     let finalized = |name: &str| {
-        let found = answer.finalized_features.iter().find(|feature| feature.name == name);
-        found.map_or(0, |feature| feature.max_version_level)
+        answer
+            .finalized_features
+            .iter()
+            .find(|feature| feature.name == name)
+            .map_or(0, |feature| feature.max_version_level)
     };
     let epoch = match answer.finalized_features_epoch {
         -1 => "-".to_owned(),
         epoch => epoch.to_string(),
     };
+
     let mut supported: Vec<_> = answer.supported_features.iter().collect();
     supported.sort_by_key(|feature| feature.name.as_str());
     let line = |name: &str, min, max| {
-        let min = shown(name, min);
-        let max = shown(name, max);
-        let level = shown(name, finalized(name));
+        let min = format_level(name, min);
+        let max = format_level(name, max);
+        let level = format_level(name, finalized(name));
         format!(
             "Feature: {name:<41} SupportedMinVersion: {min:<16} SupportedMaxVersion: {max:<16} \
              FinalizedVersionLevel: {level:<16} Epoch: {epoch}\n"
         )
     };
-    supported.iter().map(|of| line(&of.name, of.min_version, of.max_version)).collect()
+    supported
+        .iter()
+        .map(|feature| line(&feature.name, feature.min_version, feature.max_version))
+        .collect()
 }
 
+/// Runs `upgrade`, `downgrade` or `disable`, and prints the outcome for each feature.
 async fn change(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception> {
-    let levels = wanted(parsed)?;
+    let levels = requested_levels(parsed)?;
     let validate_only = parsed.has("dry-run");
     let upgrade_type = match parsed.command {
         "upgrade" => UPGRADE,
@@ -178,23 +188,25 @@ async fn change(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception>
         ..Default::default()
     };
     let answer = cluster.ask(&request).await?;
-    let whole = ClientError::check(answer.error_code, answer.error_message);
+
+    let overall = ClientError::check(answer.error_code, answer.error_message);
     let mut failures = BTreeMap::new();
     for name in levels.keys() {
         // From version 2 on all features change together, and the response lists none of them.
-        let own =
+        let feature_outcome =
             answer.results.iter().find(|result| result.feature == *name).map_or(Ok(()), |result| {
                 ClientError::check(result.error_code, result.error_message.clone())
             });
-        let error = own
+        let error = feature_outcome
             .err()
             .map(|error| error.to_string())
-            .or_else(|| whole.as_ref().err().map(ToString::to_string));
+            .or_else(|| overall.as_ref().err().map(ToString::to_string));
         failures.extend(error.map(|error| (name.clone(), error)));
     }
     report(parsed.command, &levels, &failures, validate_only)
 }
 
+/// Prints a line for each of `levels`, and fails if any feature is among `failures`.
 fn report(
     command: &str,
     levels: &Levels,
@@ -202,41 +214,43 @@ fn report(
     validate_only: bool,
 ) -> Result<(), Exception> {
     for (name, level) in levels {
-        let disables = command == "disable";
+        let to = if command == "disable" { String::new() } else { format!(" to {level}") };
         match failures.get(name) {
             Some(why) => {
                 let could = if validate_only { "Can" } else { "Could" };
-                let to = if disables { String::new() } else { format!(" to {level}") };
                 say(&format!("{could} not {command} {name}{to}. {why}\n"));
             }
             None => {
                 let was = if validate_only { "can be" } else { "was" };
-                let to = if disables { String::new() } else { format!(" to {level}") };
                 say(&format!("{name} {was} {command}d{to}.\n"));
             }
         }
     }
+
     if failures.is_empty() {
         return Ok(());
     }
     let failed = failures.len();
-    let all = levels.len();
-    Err(Exception::plain(format!("{failed} out of {all} operation(s) failed.")))
+    let total = levels.len();
+    Err(Exception::plain(format!("{failed} out of {total} operation(s) failed.")))
 }
 
-/// The levels given on the command line.
-fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
+/// Returns the levels that the command line asks for: 0 for each feature to disable, the defaults
+/// of `--release-version`, or else those of `--metadata` and `--feature`.
+fn requested_levels(parsed: &Parsed) -> Result<Levels, Exception> {
     let mut levels = Levels::new();
     let features = parsed.values("feature");
-    let known = |text: &str| {
+    let parse_release = |text: &str| {
         let version = release(text, MetadataVersion::LATEST_TESTING);
         version.map_err(|failure| Exception::plain(failure.to_string()))
     };
+
     if parsed.command == "disable" {
         levels.extend(features.iter().map(|name| (name.clone(), 0)));
         let distinct: BTreeSet<_> = features.iter().collect();
-        if let Some(twice) =
-            distinct.iter().find(|n| features.iter().filter(|f| f == *n).count() > 1)
+        if let Some(twice) = distinct
+            .iter()
+            .find(|name| features.iter().filter(|feature| feature == *name).count() > 1)
         {
             return Err(twice_given(twice));
         }
@@ -246,16 +260,19 @@ fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
                 "Can not specify `release-version` with other feature flags.",
             ));
         }
-        let version = known(text)?;
+        let version = parse_release(text)?;
         levels.insert(METADATA_VERSION.to_owned(), version.level());
-        let all = FEATURES.iter().map(|feature| (feature.name, feature.default(version)));
-        // Level 0 disables a feature, which is no upgrade.
-        let all = all.filter(|(_, level)| *level > 0 || parsed.command != "upgrade");
-        levels.extend(all.map(|(name, level)| (name.to_owned(), level)));
+        for feature in FEATURES.iter() {
+            let level = feature.default(version);
+            // Level 0 disables a feature, which is no upgrade.
+            if level > 0 || parsed.command != "upgrade" {
+                levels.insert(feature.name.to_owned(), level);
+            }
+        }
     } else {
         if let Some(text) = parsed.value("metadata") {
             say(" `metadata` flag is deprecated and may be removed in a future release.\n");
-            levels.insert(METADATA_VERSION.to_owned(), known(text)?.level());
+            levels.insert(METADATA_VERSION.to_owned(), parse_release(text)?.level());
         }
         for text in features {
             let (name, level) = name_and_level(text)?;
@@ -264,6 +281,7 @@ fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
             }
         }
     }
+
     if levels.is_empty() {
         let command = parsed.command;
         return Err(Exception::plain(format!("Name a feature to {command}")));
@@ -283,7 +301,7 @@ mod tests {
         let line = format!("--bootstrap-server x {line}");
         let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         let parsed = TOOL.parse(&args).expect("it makes sense");
-        wanted(&parsed).map_err(|thrown| thrown.message)
+        requested_levels(&parsed).map_err(|thrown| thrown.message)
     }
 
     #[test]

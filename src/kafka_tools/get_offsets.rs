@@ -74,6 +74,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     Ok(Options { time, rules, given })
 }
 
+/// Parses `--time`: one of the names in `TIMES`, a number, or a moment in words.
 fn time(text: &str) -> Result<Millis, Exception> {
     let named = TIMES.iter().find(|(name, _)| *name == text).map(|(_, time)| *time);
     let moment =
@@ -94,13 +95,15 @@ fn plain_rules(topic: Option<&str>, partitions: Option<&str>) -> Result<Vec<Rule
     let Some(list) = partitions.filter(|list| !list.is_empty()) else {
         return Ok(vec![rule(0, PartitionId::MAX)?]);
     };
-    let one = |text: &str| match java::parse_integer::<PartitionId>(text) {
-        Some(partition) => rule(partition, partition.saturating_add(1)),
-        None => {
-            Err(Exception::plain(format!("--partitions takes numbers such as 0,2, not {list}")))
-        }
-    };
-    java::split(list, ',').into_iter().map(one).collect()
+    java::split(list, ',')
+        .into_iter()
+        .map(|text| match java::parse_integer::<PartitionId>(text) {
+            Some(partition) => rule(partition, partition.saturating_add(1)),
+            None => {
+                Err(Exception::plain(format!("--partitions takes numbers such as 0,2, not {list}")))
+            }
+        })
+        .collect()
 }
 
 /// Parses `topic`, `topic:3`, `topic:3-`, `topic:-5` or `topic:3-5`. The topic is a regular expression, and optional.
@@ -115,21 +118,25 @@ fn rule(text: &str) -> Result<Rule, Exception> {
         text if text.bytes().all(|byte| byte.is_ascii_digit()) => text.parse().map_err(|_| wrong()),
         _ => Err(wrong()),
     };
+
     let (from, until) = match partitions.split_once('-') {
         Some((from, until)) => (number(from, 0)?, number(until, PartitionId::MAX)?),
         None if partitions.is_empty() => (0, PartitionId::MAX),
         None => {
-            let one = number(partitions, 0)?;
-            (one, one.saturating_add(1))
+            let partition = number(partitions, 0)?;
+            (partition, partition.saturating_add(1))
         }
     };
     let topics = IncludeList::new(if topic.is_empty() { ".*" } else { topic })?;
     Ok(Rule { topics, from, until })
 }
 
+/// Prints `topic:partition:offset` for each partition that a rule selects. A partition without an
+/// offset at that time is left out, and one with an error is reported and skipped.
 async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
+
     let exclude_internal = options.given.has("exclude-internal-topics");
     let mut times = BTreeMap::new();
     for topic in answer.topics {
@@ -150,6 +157,7 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
     if times.is_empty() {
         return Err(Exception::plain("Could not match any topic-partitions with these options"));
     }
+
     let mut lines = String::new();
     for (topic_partition, offset) in list_offsets(cluster, &times, 0).await? {
         match offset {

@@ -1,7 +1,7 @@
 //! Lists and deletions of the groups of one type, for the tools for consumer, share and streams groups.
 
 use crate::columns::Table;
-use crate::consumer_groups::delete::delete_one;
+use crate::consumer_groups::delete::delete_group;
 use crate::consumer_groups::list::filter;
 use crate::consumer_groups::{Failure, print_error};
 use vltava_client::admin::groups::every_group;
@@ -34,15 +34,18 @@ impl GroupType {
         let states = filter(given, "state", "state", "states", self.states)?;
         let mut groups = self.groups(cluster).await?;
         if !given.has("state") {
-            groups.iter().for_each(|group| say(&format!("{}\n", group.group_id)));
+            for group in &groups {
+                say(&format!("{}\n", group.group_id));
+            }
             return Ok(());
         }
+
         groups.retain(|group| {
             states.as_ref().is_none_or(|states| states.contains(&group.group_state))
         });
-        say(&Table::of(&groups)
-            .fit("GROUP", |it| &it.group_id)
-            .last("STATE", |it| &it.group_state));
+        say(&Table::new(&groups)
+            .fit("GROUP", |group| &group.group_id)
+            .last("STATE", |group| &group.group_state));
         Ok(())
     }
 
@@ -58,14 +61,15 @@ impl GroupType {
         }
         let mut names: Vec<String> = Vec::new();
         for name in given.values("group") {
-            if !names.iter().any(|known| known == name) {
+            if !names.iter().any(|selected| selected == name) {
                 names.push(name.to_owned());
             }
         }
         Ok(names)
     }
 
-    /// Deletes groups. `missing` is the error for one that is not in the list.
+    /// Deletes those of the groups `names` that are empty. `missing` makes the error for a name
+    /// that is no group of this type.
     pub(super) async fn delete(
         &self,
         cluster: &mut Cluster,
@@ -74,12 +78,12 @@ impl GroupType {
     ) -> Result<Deletion, Failure> {
         let title = self.title;
         let listed = self.groups(cluster).await?;
-        let mut deletion = Deletion::of(self.name);
+        let mut deletion = Deletion::new(self.name);
         for group in names {
-            let state = listed.iter().find(|known| known.group_id == group);
-            let outcome = match state.map(|known| known.group_state.as_str()) {
+            let state = listed.iter().find(|entry| entry.group_id == group);
+            let outcome = match state.map(|entry| entry.group_state.as_str()) {
                 None => Err(missing(&group)),
-                Some("Empty") => delete_one(cluster, &group).await,
+                Some("Empty") => delete_group(cluster, &group).await,
                 Some("Dead") => {
                     Err(Exception::plain(format!("{title} group '{group}' group state is DEAD.")))
                 }
@@ -105,7 +109,7 @@ pub(super) struct Deletion {
 
 impl Deletion {
     /// A deletion of groups of the type `name`, of which none is deleted yet.
-    pub(super) const fn of(name: &'static str) -> Self {
+    pub(super) const fn new(name: &'static str) -> Self {
         Self { name, deleted: Vec::new(), failed: String::new() }
     }
 

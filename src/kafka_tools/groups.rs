@@ -40,6 +40,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Prints the groups that pass all filters of the command line.
 async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let kind = match given.value("group-type")? {
         None => None,
@@ -53,19 +54,19 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
         },
     };
     let protocol = given.value("protocol")?;
-    let is_wanted = |group: &ListedGroup| {
-        let is = |kind: &str| group.group_type.eq_ignore_ascii_case(kind);
-        let of_consumers = is("consumer")
-            || (is("classic") && ["", "consumer"].contains(&group.protocol_type.as_str()));
-        let passes = |option: &str, passes: bool| !given.has(option) || passes;
-        passes("consumer", of_consumers)
-            && passes("share", is("share"))
-            && passes("streams", is("streams"))
-            && kind.is_none_or(is)
-            && protocol.is_none_or(|protocol| protocol == group.protocol_type)
-    };
+
     let mut groups = every_group(cluster).await?;
-    groups.retain(is_wanted);
+    groups.retain(|group| {
+        let has_type = |kind: &str| group.group_type.eq_ignore_ascii_case(kind);
+        let is_consumer_group = has_type("consumer")
+            || (has_type("classic") && ["", "consumer"].contains(&group.protocol_type.as_str()));
+        (!given.has("consumer") || is_consumer_group)
+            && (!given.has("share") || has_type("share"))
+            && (!given.has("streams") || has_type("streams"))
+            && kind.is_none_or(has_type)
+            && protocol.is_none_or(|protocol| protocol == group.protocol_type)
+    });
+
     if given.has("json") {
         tool::say_json(groups.iter().map(|group| {
             json!({
@@ -82,8 +83,8 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
 }
 
 fn type_of(group: &ListedGroup) -> &'static str {
-    let known = TYPES.iter().find(|(name, _)| group.group_type.eq_ignore_ascii_case(name));
-    known.map_or("Unknown", |(_, shown)| shown)
+    let entry = TYPES.iter().find(|(name, _)| group.group_type.eq_ignore_ascii_case(name));
+    entry.map_or("Unknown", |(_, shown)| shown)
 }
 
 /// Prints the table of groups. Every column is as wide as the longest cell of the whole table.

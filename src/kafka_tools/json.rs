@@ -23,33 +23,36 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
 }
 
 /// A field of an object, where it has that field.
-pub(super) fn optional<'a>(of: &'a Value, name: &str) -> Result<Option<&'a Value>, Exception> {
-    Ok(of.as_object().ok_or_else(|| unexpected_type("an object in { }", of))?.get(name))
+pub(super) fn optional<'a>(object: &'a Value, name: &str) -> Result<Option<&'a Value>, Exception> {
+    Ok(object.as_object().ok_or_else(|| unexpected_type("an object in { }", object))?.get(name))
 }
 
 /// A field that an object must have, decoded.
 pub(super) fn field<T>(
-    of: &Value,
+    object: &Value,
     name: &str,
     decode: impl Fn(&Value) -> Result<T, Exception>,
 ) -> Result<T, Exception> {
     let missing = || Exception::plain(format!("\"{name}\" is missing"));
-    let value = optional(of, name)?.ok_or_else(missing)?;
+    let value = optional(object, name)?.ok_or_else(missing)?;
     decode(value).map_err(|thrown| Exception::plain(format!("\"{name}\": {}", thrown.message)))
 }
 
 /// The elements of the array that an object must have in a field, decoded.
 pub(super) fn entries<T>(
-    of: &Value,
+    object: &Value,
     name: &str,
     decode: impl Fn(&Value) -> Result<T, Exception>,
 ) -> Result<Vec<T>, Exception> {
-    field(of, name, |value| list(value, &decode))
+    field(object, name, |value| list(value, &decode))
 }
 
-/// The version of a file's format.
+/// The version of a file's format, which is 1 unless the file says otherwise.
 pub(super) fn version(file: &Value) -> Result<i32, Exception> {
-    optional(file, "version")?.map_or(Ok(1), |_| field(file, "version", integer))
+    match optional(file, "version")? {
+        Some(_) => field(file, "version", integer),
+        None => Ok(1),
+    }
 }
 
 /// Every element of an array, decoded.

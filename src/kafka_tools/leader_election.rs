@@ -73,6 +73,7 @@ fn partitions(given: &Given) -> Result<Option<BTreeSet<TopicPartition>>, Excepti
     Ok(Some(BTreeSet::from([TopicPartition::new(topic, partition)])))
 }
 
+/// Parses the file of `--path-to-json-file`. A partition may be listed once.
 fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
     let refuse =
         |why: String| Exception::new("org.apache.kafka.server.common.AdminOperationException", why);
@@ -85,15 +86,19 @@ fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
         let topic = json::field(entry, "topic", json::text)?;
         Ok(TopicPartition::new(topic, json::field(entry, "partition", json::integer)?))
     };
-    let all = json::entries(&file, "partitions", topic_partition)?;
-    match joined(duplicates(all.iter().map(ToString::to_string))) {
-        twice if twice.is_empty() => Ok(all.into_iter().collect()),
-        twice => {
-            Err(refuse(format!("Replica election data contains duplicate partitions: {twice}")))
-        }
+
+    let listed = json::entries(&file, "partitions", topic_partition)?;
+    let repeated = joined(duplicates(listed.iter().map(ToString::to_string)));
+    if !repeated.is_empty() {
+        return Err(refuse(format!(
+            "Replica election data contains duplicate partitions: {repeated}"
+        )));
     }
+    Ok(listed.into_iter().collect())
 }
 
+/// Elects leaders for `partitions`, or with `None` for all, and prints the outcomes. A partition
+/// that has the right leader already is no failure.
 async fn elect(
     cluster: &mut Cluster,
     kind: Option<(&str, Election)>,
@@ -110,18 +115,20 @@ async fn elect(
             Some(_) => Exception::plain(error.to_string()),
             None => error.into(),
         })?;
+
     let mut elected = Vec::new();
-    let mut valid = Vec::new();
+    let mut not_needed = Vec::new();
     let mut failures = Vec::new();
     for (partition, outcome) in outcomes {
         match outcome {
             Ok(()) => elected.push(partition),
             Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
-                valid.push(partition)
+                not_needed.push(partition)
             }
             Err(error) => failures.push((partition, error)),
         }
     }
+
     let list = |partitions: &mut Vec<TopicPartition>| {
         sort_as_hash_map(partitions);
         partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -132,9 +139,10 @@ async fn elect(
             list(&mut elected)
         ));
     }
-    if !valid.is_empty() {
-        say(&format!("Valid replica already elected for partitions {}\n", list(&mut valid)));
+    if !not_needed.is_empty() {
+        say(&format!("Valid replica already elected for partitions {}\n", list(&mut not_needed)));
     }
+
     if failures.is_empty() {
         return Ok(());
     }

@@ -39,6 +39,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     let topics = list(given, "topic-list")?;
     let existing = cluster.node_ids().await?;
     let brokers = brokers(&list(given, "broker-list")?, &existing)?;
+
     say("Querying brokers for log directories information\n");
     let mut described = Vec::new();
     for &broker in &brokers {
@@ -47,6 +48,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
             answer.results.into_iter().map(|result| directory(result, &topics)).collect();
         described.push(json!({"broker": broker, "logDirs": dirs}));
     }
+
     let brokers = joined(&brokers);
     say(&format!("Received log directory information from brokers {brokers}\n"));
     say(&format!("{}\n", json!({"brokers": described, "version": 1})));
@@ -72,6 +74,7 @@ fn brokers(asked: &[&str], existing: &[NodeId]) -> Result<Vec<NodeId>, Exception
     )))
 }
 
+/// The JSON of one log directory, with the replicas of `topics`, or of all topics if that is empty.
 fn directory(result: DescribeLogDirsResult, topics: &[&str]) -> Value {
     let replicas = log_dirs::replicas(&result).collect_map();
     // Kafka sorts all replicas, and then drops the topics that were not asked for.
@@ -80,6 +83,7 @@ fn directory(result: DescribeLogDirsResult, topics: &[&str]) -> Value {
     topic_partitions.retain(|topic_partition| {
         topics.is_empty() || topics.contains(&topic_partition.topic.as_str())
     });
+
     let shown = topic_partitions.iter().filter_map(|topic_partition| {
         let replica = replicas.get(topic_partition)?;
         Some(json!({

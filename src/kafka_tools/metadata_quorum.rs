@@ -39,6 +39,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
+/// Runs the subcommand. `id` is the controller to remove.
 fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
     let file = parsed.value("command-config");
     if let Some(path) = file.filter(|path| !Path::new(path).exists()) {
@@ -60,6 +61,7 @@ fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
     }
 }
 
+/// Prints the state of the quorum with `--status`, or that of each replica with `--replication`.
 async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception> {
     let human = parsed.has("human-readable");
     match (parsed.has("status"), parsed.has("replication")) {
@@ -74,6 +76,7 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
         }
         _ => {}
     }
+
     let mut answer = cluster.call(&quorum::request()).await?;
     let partition =
         answer.topics.first_mut().and_then(|topic| topic.partitions.pop()).unwrap_or_default();
@@ -86,6 +89,8 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
     Ok(())
 }
 
+/// The output of `describe --status`. The maximum lags are those of the voter with the shortest
+/// log.
 fn status(
     cluster_id: &str,
     answer: &DescribeQuorumResponse,
@@ -94,7 +99,7 @@ fn status(
     let leader = partition
         .current_voters
         .iter()
-        .find(|v| v.replica_id == partition.leader_id)
+        .find(|voter| voter.replica_id == partition.leader_id)
         .cloned()
         .unwrap_or_default();
     let slowest =
@@ -105,6 +110,7 @@ fn status(
         (1.., -1) => -1,
         (leader, slowest) => leader - slowest,
     };
+
     let shown = |replicas: &[ReplicaState]| {
         let shown: Vec<_> = replicas.iter().map(|replica| replica_text(answer, replica)).collect();
         shown.join(", ")
@@ -123,6 +129,7 @@ fn status(
     .concat()
 }
 
+/// A replica as Kafka's tool prints it, with its directory id and its endpoints if it has any.
 fn replica_text(answer: &DescribeQuorumResponse, replica: &ReplicaState) -> String {
     let mut parts = vec![format!("\"id\": {}", replica.replica_id)];
     if !replica.replica_directory_id.is_zero() {
@@ -131,7 +138,9 @@ fn replica_text(answer: &DescribeQuorumResponse, replica: &ReplicaState) -> Stri
     let node = answer.nodes.iter().find(|node| node.node_id == replica.replica_id);
     let endpoints = node.map(|node| node.listeners.as_slice()).unwrap_or_default();
     if !endpoints.is_empty() {
-        let endpoints = endpoints.iter().map(|e| format!("\"{}\"", uri(&e.name, &e.host, e.port)));
+        let endpoints = endpoints
+            .iter()
+            .map(|listener| format!("\"{}\"", uri(&listener.name, &listener.host, listener.port)));
         parts.push(format!("\"endpoints\": [{}]", endpoints.collect::<Vec<_>>().join(", ")));
     }
     format!("{{{}}}", parts.join(", "))
@@ -161,6 +170,7 @@ fn replication(partition: &PartitionDataResponse, now: Option<Millis>) -> String
             status.to_owned(),
         ]
     };
+
     let headers = [
         "NodeId",
         "DirectoryId",
@@ -171,27 +181,32 @@ fn replication(partition: &PartitionDataResponse, now: Option<Millis>) -> String
         "Status",
     ];
     let leaders = voters().filter(is_leader).map(|replica| row(replica, "Leader"));
-    let followers = voters().filter(|r| !is_leader(r)).map(|replica| row(replica, "Follower"));
+    let followers =
+        voters().filter(|replica| !is_leader(replica)).map(|replica| row(replica, "Follower"));
     let observers = partition.observers.iter().map(|replica| row(replica, "Observer"));
     tool::table(&headers, &leaders.chain(followers).chain(observers).collect::<Vec<_>>())
 }
 
+/// Removes the controller `id` from the voters, and with `--unregister` also its registration.
 async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
     if id < 0 {
         return Err(Exception::plain(format!("Invalid negative --controller-id: {id}")));
     }
+
     let directory = directory(parsed.value("controller-directory-id").unwrap_or_default())?;
     let name = format!("KRaft controller {id} with directory id {directory}");
     if parsed.has("dry-run") {
-        warn_of_refusal(cluster, |voters| match voters {
-            _ if !voters
+        warn_of_refusal(cluster, |voters| {
+            let is_voter = voters
                 .iter()
-                .any(|it| (it.replica_id, it.replica_directory_id) == (id, directory)) =>
-            {
+                .any(|voter| voter.replica_id == id && voter.replica_directory_id == directory);
+            if !is_voter {
                 Some("no voter has this id and directory id")
+            } else if voters.len() == 1 {
+                Some("it is the last voter")
+            } else {
+                None
             }
-            [_] => Some("it is the last voter"),
-            _ => None,
         })
         .await;
         say(&format!("DRY RUN of removing {name}\n"));
@@ -200,6 +215,7 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
         }
         return Ok(());
     }
+
     let request = RemoveRaftVoterRequest {
         cluster_id: None,
         voter_id: id,
@@ -211,7 +227,8 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
     if parsed.has("unregister") { unregister(cluster, id).await } else { Ok(()) }
 }
 
-/// Warns in a dry run if the voters rule the change out. Scripts rely on its output and exit code, so these stay.
+/// Warns in a dry run if the real run would fail. `refusal` gives the reason, from the current
+/// voters. Scripts rely on the output and the exit code of a dry run, so this changes neither.
 async fn warn_of_refusal(
     cluster: &mut Cluster,
     refusal: impl Fn(&[ReplicaState]) -> Option<&'static str>,
@@ -262,10 +279,17 @@ async fn add(
     let id = controller_id(properties)?;
     let directory = metadata_directory_id(properties)?;
     let listeners = controller_listeners(properties)?;
-    let endpoints: Vec<_> = listeners.iter().map(|l| uri(&l.name, &l.host, l.port)).collect();
+    let endpoints: Vec<_> = listeners
+        .iter()
+        .map(|listener| uri(&listener.name, &listener.host, listener.port))
+        .collect();
+
     if dry_run {
         warn_of_refusal(cluster, |voters| {
-            voters.iter().any(|it| it.replica_id == id).then_some("a voter has this id already")
+            voters
+                .iter()
+                .any(|voter| voter.replica_id == id)
+                .then_some("a voter has this id already")
         })
         .await;
     } else {
@@ -279,6 +303,7 @@ async fn add(
         };
         cluster.call(&request).await.map_err(Exception::from)?;
     }
+
     let added = if dry_run { "DRY RUN of adding" } else { "Added" };
     let endpoints = endpoints.join(", ");
     say(&format!(
@@ -287,24 +312,29 @@ async fn add(
     Ok(())
 }
 
-const VALID: &str = "Is this a valid controller configuration file?";
+const CONFIG_HINT: &str = "Is this a valid controller configuration file?";
 
 fn controller_id(properties: &Properties) -> Result<NodeId, Exception> {
     let roles = property(properties, "process.roles").unwrap_or_default();
     if !list_items(roles).any(|role| role == "controller") {
-        return Err(Exception::plain(format!("process.roles lacks 'controller'. {VALID}")));
+        return Err(Exception::plain(format!("process.roles lacks 'controller'. {CONFIG_HINT}")));
     }
     let Some(text) = property(properties, "node.id") else {
-        return Err(Exception::plain(format!("node.id not found in configuration file. {VALID}")));
+        return Err(Exception::plain(format!(
+            "node.id not found in configuration file. {CONFIG_HINT}"
+        )));
     };
     let id =
         java::parse_integer::<NodeId>(text.trim()).ok_or_else(|| Exception::not_a_number(text))?;
     match id {
         0.. => Ok(id),
-        _ => Err(Exception::plain(format!("node.id was negative in configuration file. {VALID}"))),
+        _ => Err(Exception::plain(format!(
+            "node.id was negative in configuration file. {CONFIG_HINT}"
+        ))),
     }
 }
 
+/// Reads the directory id from the `meta.properties` in the controller's metadata directory.
 fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
     let first = ["metadata.log.dir", "log.dirs", "log.dir"]
         .iter()
@@ -312,34 +342,35 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
         .and_then(|dirs| list_items(dirs).next());
     let Some(path) = first else {
         return Err(Exception::plain(format!(
-            "Neither metadata.log.dir nor log.dirs were found. {VALID}"
+            "Neither metadata.log.dir nor log.dirs were found. {CONFIG_HINT}"
         )));
     };
-    let found = MetaProperties::read(&Disk, Path::new(path))
+    let meta = MetaProperties::read(&Disk, Path::new(path))
         .map_err(|error| {
             Exception::plain(format!("Unable to read meta.properties from {path}: {error}"))
         })?
         .ok_or_else(|| Exception::plain(format!("Unable to read meta.properties from {path}")))?;
-    found.directory_id.ok_or_else(|| Exception::plain(format!("No directory id found in {path}")))
+    meta.directory_id.ok_or_else(|| Exception::plain(format!("No directory id found in {path}")))
 }
 
 /// The addresses of the controller's listeners: the advertised ones, or else those that they bind to.
 fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Exception> {
     let Some(names) = property(properties, "controller.listener.names") else {
-        return Err(Exception::plain(format!("controller.listener.names was not found. {VALID}")));
+        return Err(Exception::plain(format!(
+            "controller.listener.names was not found. {CONFIG_HINT}"
+        )));
     };
     let find = |key: &str, name: &str| {
         let mut listed = list_items(property(properties, key)?).filter_map(Address::of_listener);
         let Address { host, port, .. } =
-            listed.find(|it| it.protocol.eq_ignore_ascii_case(name))?;
+            listed.find(|address| address.protocol.eq_ignore_ascii_case(name))?;
         let host = if host.is_empty() { host_name() } else { host };
         let name = name.to_owned();
         let host = host.to_owned();
         Some(Listener { name, host, port, ..Default::default() })
     };
     let endpoint = |name: &str| {
-        let found = find("advertised.listeners", name).or_else(|| find("listeners", name));
-        found.ok_or_else(|| {
+        find("advertised.listeners", name).or_else(|| find("listeners", name)).ok_or_else(|| {
             Exception::plain(format!(
                 "Cannot find information about controller listener name: {name}"
             ))

@@ -17,8 +17,8 @@ impl Pace {
         Self { start: Instant::now(), per_second: per_second.unwrap_or(f64::INFINITY) }
     }
 
-    /// The time at which the next record after `count` others may be sent; none for at once. With a limit of 0 only the
-    /// first record is ever sent.
+    /// Returns the time at which the next record may be sent after `count` records, or `None` if
+    /// that is at once. With a limit of 0 only the first record is ever sent.
     pub(super) fn next(&self, count: u64) -> Option<Instant> {
         if self.per_second.is_infinite() || count == 0 {
             return None;

@@ -17,47 +17,54 @@ pub(super) struct Separator {
 
 impl Separator {
     pub(super) fn new(text: &str) -> Self {
-        let pattern = (text.chars().count() > 1).then(|| Pattern::new(text)).flatten();
-        let pattern = pattern.filter(|pattern| pattern.matches("") == Some(false));
+        let may_be_expression = text.chars().count() > 1;
+        let pattern = if may_be_expression {
+            Pattern::new(text).filter(|pattern| pattern.matches("") == Some(false))
+        } else {
+            None
+        };
         Self { text: text.to_owned(), pattern }
     }
 
-    /// The parts before, between and after the separators, empty ones too. Their bytes need not be UTF-8.
+    /// Splits `bytes`, which need not be UTF-8, at each separator. Empty parts are kept.
     pub(super) fn split<'a>(&self, bytes: &'a [u8]) -> Result<Vec<&'a [u8]>, Exception> {
-        let places = match &self.pattern {
-            Some(pattern) => pattern.find_all(&of_same_length(bytes)).ok_or_else(|| {
+        let matches = match &self.pattern {
+            Some(pattern) => pattern.find_all(&to_text_of_same_length(bytes)).ok_or_else(|| {
                 Exception::plain(format!("{} takes too long to match.", self.text))
             })?,
             None => self.find_text(bytes),
         };
-        let mut parts = Vec::with_capacity(places.len() + 1);
+
+        let mut parts = Vec::with_capacity(matches.len() + 1);
         let mut start = 0;
-        for place in places {
-            parts.push(&bytes[start..place.start]);
-            start = place.end;
+        for separator in matches {
+            parts.push(&bytes[start..separator.start]);
+            start = separator.end;
         }
         parts.push(&bytes[start..]);
         Ok(parts)
     }
 
+    /// Returns the range of each occurrence of the literal separator in `bytes`.
     fn find_text(&self, bytes: &[u8]) -> Vec<Range<usize>> {
         let text = self.text.as_bytes();
-        let mut places = Vec::new();
-        let mut at = 0;
-        while at < bytes.len() && !text.is_empty() {
-            if bytes[at..].starts_with(text) {
-                places.push(at..at + text.len());
-                at += text.len();
+        let mut matches = Vec::new();
+        let mut position = 0;
+        while position < bytes.len() && !text.is_empty() {
+            if bytes[position..].starts_with(text) {
+                matches.push(position..position + text.len());
+                position += text.len();
             } else {
-                at += 1;
+                position += 1;
             }
         }
-        places
+        matches
     }
 }
 
-/// `bytes` as text in which everything keeps its place: a control character replaces each byte that is not UTF-8.
-fn of_same_length(bytes: &[u8]) -> String {
+/// Converts `bytes` to text without shifting any position, so that the ranges of matches also
+/// apply to `bytes`. A control character replaces each byte that is not UTF-8.
+fn to_text_of_same_length(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());

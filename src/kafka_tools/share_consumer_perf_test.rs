@@ -31,7 +31,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
         if !options.hide_header {
             say(HEADER);
         }
-        let (settings, options) = (settings(&given)?, Rc::new(options));
+        let settings = settings(&given)?;
+        let options = Rc::new(options);
         Ok(tool::run(LocalSet::new().run_until(consume(settings, options)))?)
     });
     tool::outcome(outcome, &USAGE)
@@ -68,7 +69,7 @@ fn options(args: &[String]) -> Result<(Given, Options), Stop> {
     Ok((given, options))
 }
 
-/// The settings of each member.
+/// Builds the settings of each member. With several members, each client id gets a number.
 fn settings(given: &Given) -> Result<Vec<Settings>, Exception> {
     let files = ["consumer.config", "command-config"];
     let mut properties = tool::properties_given(given, &files, &["command-property"])?;
@@ -82,6 +83,7 @@ fn settings(given: &Given) -> Result<Vec<Settings>, Exception> {
     ] {
         set(name, &given.number::<i32>(option)?.unwrap_or(default).to_string());
     }
+
     let topic = given.value("topic")?.unwrap_or_default();
     let threads: i32 = given.number("threads")?.unwrap_or(1);
     let settings = (1..=threads).map(|number| {
@@ -93,33 +95,38 @@ fn settings(given: &Given) -> Result<Vec<Settings>, Exception> {
 }
 
 /// One member of the group: its consumer, and the amounts that it has consumed.
-struct Part {
+struct Member {
     client_id: String,
     consumed: Consumed,
     consumer: ShareConsumer,
 }
 
+/// Runs a member for each of `settings` until they have finished, and prints the figures.
 async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Exception> {
-    let all = Rc::new(Cell::new(0));
+    let total = Rc::new(Cell::new(0));
     let start = Clock::System.now();
-    let members = (1..).zip(settings).map(|(number, settings)| {
-        let all = Rc::clone(&all);
-        let options = Rc::clone(&options);
-        tokio::task::spawn_local(consume_one(settings, number, all, options))
-    });
-    let mut parts = Vec::new();
-    for member in members.collect::<Vec<_>>() {
-        let ended = member.await.map_err(|error| Exception::plain(error.to_string()))?;
-        parts.push(ended?);
+    let tasks: Vec<_> = (1..)
+        .zip(settings)
+        .map(|(number, settings)| {
+            let total = Rc::clone(&total);
+            let options = Rc::clone(&options);
+            tokio::task::spawn_local(consume_one(settings, number, total, options))
+        })
+        .collect();
+    let mut members = Vec::new();
+    for task in tasks {
+        let outcome = task.await.map_err(|error| Exception::plain(error.to_string()))?;
+        members.push(outcome?);
     }
     let end = Clock::System.now();
+
     let mut sum = Consumed::default();
-    for (number, part) in (1..).zip(&parts) {
-        sum.records += part.consumed.records;
-        sum.bytes += part.consumed.bytes;
+    for (number, member) in (1..).zip(&members) {
+        sum.records += member.consumed.records;
+        sum.bytes += member.consumed.bytes;
         if options.by_consumer {
-            let id = &part.client_id;
-            let figures = figures(part.consumed, Consumed::default(), start, end);
+            let id = &member.client_id;
+            let figures = figures(member.consumed, Consumed::default(), start, end);
             say(&format!(
                 "Share consumer {number} having client id {id} consumption metrics- {figures}\n"
             ));
@@ -128,36 +135,39 @@ async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Ex
     if sum.records < options.records {
         warn_of_timeout(options.timeout);
     }
-    for part in &mut parts {
-        part.consumer.commit().await?;
+
+    for member in &mut members {
+        member.consumer.commit().await?;
     }
     say(&format!("{}\n", figures(sum, Consumed::default(), start, end)));
-    for part in &mut parts {
-        part.consumer.close().await;
+    for member in &mut members {
+        member.consumer.close().await;
     }
     Ok(())
 }
 
-/// Consumes until the members together reach the record limit, or the timeout expires. `all` counts their records.
+/// Runs one member until the members together reach the record limit, or the timeout expires.
+/// `total` counts the records of all members.
 async fn consume_one(
     settings: Settings,
     number: i32,
-    all: Rc<Cell<u64>>,
+    total: Rc<Cell<u64>>,
     options: Rc<Options>,
-) -> Result<Part, Exception> {
+) -> Result<Member, Exception> {
     let client_id = settings.client_id.clone();
     let mut consumer = ShareConsumer::new(settings);
     let mut consumed = Consumed::default();
-    let mut told = Consumed::default();
+    let mut at_last_line = Consumed::default();
     let mut last_record = Instant::now();
     let mut last_line = Clock::System.now();
-    while all.get() < options.records && last_record.elapsed() <= options.timeout {
+    while total.get() < options.records && last_record.elapsed() <= options.timeout {
         let batches = consumer.poll(Some(Instant::now() + POLL)).await?;
         while consumer.outcome().is_some() {}
         if !batches.is_empty() {
             last_record = Instant::now();
         }
         let before = consumed.records;
+
         for acquired in &batches {
             acquired.records(|_, record, _| {
                 consumed.add(record);
@@ -165,32 +175,33 @@ async fn consume_one(
                 ControlFlow::Continue(())
             })?;
         }
-        all.set(all.get() + consumed.records - before);
+        total.set(total.get() + consumed.records - before);
+
         let now = Clock::System.now();
         if !batches.is_empty() && now - last_line >= options.interval_ms.clone()? {
             if options.detailed {
-                let figures = figures(consumed, told, last_line, now);
+                let figures = figures(consumed, at_last_line, last_line, now);
                 say(&format!("{figures} for share consumer {number}\n"));
             }
-            told = consumed;
+            at_last_line = consumed;
             last_line = now;
         }
     }
-    Ok(Part { client_id, consumed, consumer })
+    Ok(Member { client_id, consumed, consumer })
 }
 
 /// The columns of a report line: times, totals, and the rates since `before`.
-fn figures(all: Consumed, before: Consumed, start: Millis, end: Millis) -> String {
+fn figures(total: Consumed, before: Consumed, start: Millis, end: Millis) -> String {
     let elapsed = end.saturating_sub(start);
     let per_second = |amount: f64| amount / (elapsed.max(1) as f64 / 1000.0);
     format!(
         "{}, {}, {:.4}, {:.4}, {:.4}, {}, {elapsed}",
         stamp(start),
         stamp(end),
-        megabytes(all.bytes),
-        per_second(megabytes(all.bytes - before.bytes)),
-        per_second((all.records - before.records) as f64),
-        all.records,
+        megabytes(total.bytes),
+        per_second(megabytes(total.bytes - before.bytes)),
+        per_second((total.records - before.records) as f64),
+        total.records,
     )
 }
 

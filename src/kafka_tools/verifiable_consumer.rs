@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::verifiable_producer::event;
-use super::verifiable_share_consumer::{end, record_data};
+use super::verifiable_producer::print_event;
+use super::verifiable_share_consumer::{print_shutdown, record_data_line};
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings;
 use vltava_client::consumer::{Chunk, Event, Subject};
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         say(&TOOL.help().to_string());
         return 0;
     }
-    match TOOL.parse(args).and_then(|parsed| options(&parsed)) {
+    match TOOL.parse(args).and_then(|parsed| read_options(&parsed)) {
         Ok(Ok(options)) => tool::run(consume(options)),
         Ok(Err(thrown)) => thrown.report(),
         Err(stop) => stop.report(1),
@@ -35,6 +35,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 struct Options {
     consumer: Settings,
+    /// The number of records after which the tool exits.
     max: u64,
     verbose: bool,
     /// The time limit for leaving the group.
@@ -43,14 +44,15 @@ struct Options {
 
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
-fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
+fn read_options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
     let session = TOOL.number::<i32>(parsed, "session-timeout")?;
     let close = TOOL.number::<i32>(parsed, "close-timeout")?.unwrap_or(30_000);
     if parsed.has("consumer.config") && parsed.has("command-config") {
         return Err(TOOL.wrong("--consumer.config and --command-config exclude each other."));
     }
-    Ok(settings(parsed, session).map(|consumer| Options {
+
+    Ok(consumer_settings(parsed, session).map(|consumer| Options {
         consumer,
         max: u64::try_from(max).unwrap_or(u64::MAX),
         verbose: parsed.has("verbose"),
@@ -58,13 +60,19 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     }))
 }
 
-fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception> {
+/// Builds the consumer's settings from the property files and the options. Options override the
+/// files.
+fn consumer_settings(
+    parsed: &Parsed,
+    session_timeout_ms: Option<i32>,
+) -> Result<Settings, Exception> {
     let protocol = parsed.value("group-protocol").unwrap_or("classic").to_ascii_uppercase();
     if !["CLASSIC", "CONSUMER"].contains(&protocol.as_str()) {
         return Err(Exception::plain(format!(
             "No enum constant org.apache.kafka.clients.consumer.GroupProtocol.{protocol}"
         )));
     }
+
     let mut properties = Vec::new();
     for file in ["consumer.config", "command-config"] {
         if let Some(path) = parsed.value(file) {
@@ -74,48 +82,54 @@ fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception
     if parsed.has("consumer.config") {
         say("Option --consumer.config is deprecated: its new name is --command-config.\n");
     }
+
     let value = |name: &str| parsed.value(name).map(str::to_owned);
     let assignor = match protocol.as_str() {
         "CONSUMER" => ("group.remote.assignor", value("group-remote-assignor")),
         _ => ("partition.assignment.strategy", value("assignment-strategy")),
     };
-    let commits = parsed.has("enable-autocommit").to_string();
+    let auto_commit = parsed.has("enable-autocommit").to_string();
     let reset = value("reset-policy").unwrap_or_else(|| "earliest".to_owned());
     let options = [
         assignor,
         ("group.protocol", Some(protocol)),
-        ("session.timeout.ms", session.map(|ms| ms.to_string())),
+        ("session.timeout.ms", session_timeout_ms.map(|ms| ms.to_string())),
         ("bootstrap.servers", value("bootstrap-server")),
         ("group.id", value("group-id")),
         ("group.instance.id", value("group-instance-id")),
         ("auto.offset.reset", Some(reset)),
-        ("enable.auto.commit", Some(commits)),
+        ("enable.auto.commit", Some(auto_commit)),
     ];
-    let options = options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    properties.extend(options);
+    properties
+        .extend(options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+
     Settings::new(Subject::Topic(value("topic").unwrap_or_default()), &properties)
 }
 
 /// Consumes until there are enough records or the tool is interrupted. Returns the exit code.
 async fn consume(options: Options) -> i32 {
-    event("startup_complete", &json!({}));
+    print_event("startup_complete", &json!({}));
     let auto_commit = options.consumer.auto_commit;
     let mut consumer = Consumer::new(options.consumer);
-    let mut left = options.max;
+    let mut remaining = options.max;
     let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
-    while left > 0 {
+
+    while remaining > 0 {
         let polled = tokio::select! {
-            polled = consumer.poll(None) => polled,
-            signal = &mut interrupt => {
-                code = signal;
-                event("shutdown_requested", &json!({}));
-                break;
-            }
-        };
-        tell_events(&mut consumer);
+                    polled = consumer.poll(None) => polled,
+                    signal = &mut interrupt => {
+                        code = signal;
+        print_event("shutdown_requested", &json!({}));
+                        break;
+                    }
+                };
+        print_rebalances(&mut consumer);
+
         let taken = match polled {
-            Ok(Some(chunk)) => take(&mut consumer, &chunk, options.verbose, &mut left),
+            Ok(Some(chunk)) => {
+                consume_chunk(&mut consumer, &chunk, options.verbose, &mut remaining)
+            }
             Ok(None) => continue,
             Err(thrown) => Err(thrown),
         };
@@ -127,21 +141,23 @@ async fn consume(options: Options) -> i32 {
             commit(&mut consumer).await;
         }
     }
+
     let closing = async {
         // Ignore the result: the consumer itself logs a timeout while closing.
         let _ = tokio::time::timeout(options.close, consumer.close()).await;
     };
     tool::unless_interrupted(closing, &mut code).await;
-    tell_events(&mut consumer);
-    end(code)
+    print_rebalances(&mut consumer);
+    print_shutdown(code)
 }
 
-/// Prints the events for at most `left` records of a chunk.
-fn take(
+/// Prints the events for at most `remaining` records of `chunk`, marks these records as consumed,
+/// and reduces `remaining` by their number.
+fn consume_chunk(
     consumer: &mut Consumer,
     chunk: &Chunk,
     verbose: bool,
-    left: &mut u64,
+    remaining: &mut u64,
 ) -> Result<(), Exception> {
     let topic = chunk.place.topic.as_str();
     let partition = chunk.place.partition;
@@ -150,52 +166,57 @@ fn take(
     let mut last = 0;
     let next = chunk.records(|_, record| {
         if verbose {
-            say(&record_data(&chunk.place, record));
+            say(&record_data_line(&chunk.place, record));
         }
         count += 1;
         first.get_or_insert(record.offset);
         last = record.offset;
-        if count < *left { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if count < *remaining { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     consumer.mark_consumed(chunk, next);
-    *left -= count;
+    *remaining -= count;
+
     if let Some(first) = first {
-        let told = json!({
+        let summary = json!({
             "topic": topic,
             "partition": partition,
             "count": count,
             "minOffset": first,
             "maxOffset": last,
         });
-        event("records_consumed", &json!({"count": count, "partitions": [told]}));
+        print_event("records_consumed", &json!({"count": count, "partitions": [summary]}));
     }
     Ok(())
 }
 
+/// Commits the consumed offsets, and prints an event with the outcome.
 async fn commit(consumer: &mut Consumer) {
     let outcome = consumer.commit().await;
-    let offsets = offsets(consumer.consumed());
-    let told = match outcome {
+    let offsets = offsets_json(consumer.consumed());
+    let fields = match outcome {
         Ok(()) => json!({"offsets": offsets, "success": true}),
         Err(thrown) => json!({"offsets": offsets, "error": thrown.message, "success": false}),
     };
-    event("offsets_committed", &told);
+    print_event("offsets_committed", &fields);
 }
 
-fn offsets(positions: &Positions) -> Vec<Value> {
-    let told = positions.iter().map(|(place, (offset, _))| {
+fn offsets_json(positions: &Positions) -> Vec<Value> {
+    positions.iter().map(|(place, (offset, _))| {
         json!({"topic": place.topic, "partition": place.partition, "offset": offset})
-    });
-    told.collect()
+    }).collect()
 }
 
-fn tell_events(consumer: &mut Consumer) {
-    while let Some(happened) = consumer.event() {
-        let (name, places) = match happened {
+/// Prints an event for each change of the assignment since the last call.
+fn print_rebalances(consumer: &mut Consumer) {
+    while let Some(change) = consumer.event() {
+        let (name, places) = match change {
             Event::Assigned(places) => ("partitions_assigned", places),
             Event::Revoked(places) => ("partitions_revoked", places),
         };
-        let told = places.iter().map(|p| json!({"topic": p.topic, "partition": p.partition}));
-        event(name, &json!({"partitions": told.collect::<Vec<_>>()}));
+        let partitions: Vec<_> = places
+            .iter()
+            .map(|place| json!({"topic": place.topic, "partition": place.partition}))
+            .collect();
+        print_event(name, &json!({"partitions": partitions}));
     }
 }

@@ -22,8 +22,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         say(&TOOL.help().to_string());
         return 0;
     }
-    let options = TOOL.parse(args).and_then(|parsed| options(&parsed));
-    match options {
+    match TOOL.parse(args).and_then(|parsed| read_options(&parsed)) {
         Ok(options) => match options.and_then(|options| tool::run(produce(options))) {
             Ok(code) => code,
             Err(thrown) => thrown.report(),
@@ -34,17 +33,22 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 struct Options {
     topic: String,
+    /// The number of records after which the tool exits.
     max: u64,
+    /// Records per second; negative for no limit.
     throughput: i64,
+    /// The timestamp at the start, to which the elapsed time is added; `None` to use the clock.
     create_time: Option<Millis>,
+    /// The number that is put before each value, followed by a dot.
     prefix: Option<i64>,
+    /// The number of keys to cycle through; `None` for records without keys.
     repeating_keys: Option<i64>,
     producer: Settings,
 }
 
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
-fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
+fn read_options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let int = |name| TOOL.number::<i32>(parsed, name);
     let long = |name| TOOL.number::<i64>(parsed, name);
     let acks = int("acks")?.unwrap_or(-1);
@@ -57,7 +61,8 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let throughput = int("throughput")?.unwrap_or(-1);
     let prefix = int("value-prefix")?;
     let repeating_keys = int("repeating-keys")?;
-    Ok(properties(parsed, acks).and_then(|properties| {
+
+    Ok(producer_properties(parsed, acks).and_then(|properties| {
         Ok(Options {
             topic: parsed.value("topic").unwrap_or_default().to_owned(),
             max: u64::try_from(max).unwrap_or(u64::MAX),
@@ -70,7 +75,8 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     }))
 }
 
-fn properties(parsed: &Parsed, acks: i32) -> Result<Properties, Exception> {
+/// Returns the producer's properties, of which later ones override earlier ones.
+fn producer_properties(parsed: &Parsed, acks: i32) -> Result<Properties, Exception> {
     let mut properties = vec![
         (
             "bootstrap.servers".to_owned(),
@@ -84,7 +90,9 @@ fn properties(parsed: &Parsed, acks: i32) -> Result<Properties, Exception> {
             properties.extend(tool::properties_of(path)?);
         }
     }
-    // As in Kafka a file's address wins, but that of a profile does not.
+
+    // As in Kafka, `bootstrap.servers` in a file overrides the command line. With a profile it
+    // must not, so the address is repeated last.
     if parsed.has("profile") {
         properties.push(properties[0].clone());
     }
@@ -100,14 +108,16 @@ struct Sent {
 /// Produces until enough records are sent or the tool is interrupted. Returns the exit code.
 async fn produce(options: Options) -> Result<i32, Exception> {
     let start = Instant::now();
-    event("startup_complete", &json!({}));
+    print_event("startup_complete", &json!({}));
     let pace = Pace::new((options.throughput >= 0).then_some(options.throughput as f64));
     let mut producer: Producer<Sent> = options.producer.producer(&options.topic);
     let mut sent = 0_u64;
     let mut acked = 0_u64;
     let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
+
     'sending: while sent < options.max {
+        // Until the next record is due, keep the producer running and print its outcomes.
         while let Some(due) = pace.next(sent) {
             tokio::select! {
                 () = producer.poll(Some(due)) => {}
@@ -116,8 +126,9 @@ async fn produce(options: Options) -> Result<i32, Exception> {
                     break 'sending;
                 }
             }
-            acked += report(&mut producer, &options.topic);
+            acked += print_outcomes(&mut producer, &options.topic);
         }
+
         let value = match options.prefix {
             Some(prefix) => format!("{prefix}.{sent}"),
             None => sent.to_string(),
@@ -134,6 +145,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
             headers: &[],
         };
         let tag = Sent { key: key.clone(), value: value.clone() };
+
         let outcome = tokio::select! {
             outcome = producer.send(record, tag) => outcome,
             signal = &mut interrupt => {
@@ -142,16 +154,17 @@ async fn produce(options: Options) -> Result<i32, Exception> {
             }
         };
         if let Err(error) = outcome {
-            failure(&options.topic, key.as_deref(), &value, &error.into());
+            print_send_error(&options.topic, key.as_deref(), &value, &error.into());
         }
         sent += 1;
-        acked += report(&mut producer, &options.topic);
+        acked += print_outcomes(&mut producer, &options.topic);
     }
+
     producer.flush().await;
-    acked += report(&mut producer, &options.topic);
-    event("shutdown_complete", &json!({}));
+    acked += print_outcomes(&mut producer, &options.topic);
+    print_event("shutdown_complete", &json!({}));
     let seconds = start.elapsed().as_secs_f64();
-    event(
+    print_event(
         "tool_data",
         &json!({
             "sent": sent,
@@ -163,33 +176,34 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     Ok(code)
 }
 
-/// Prints the outcomes of records. Returns how many were acknowledged.
-fn report(producer: &mut Producer<Sent>, topic: &str) -> u64 {
+/// Prints an event for each record that the producer has finished. Returns how many of these
+/// records were acknowledged.
+fn print_outcomes(producer: &mut Producer<Sent>, topic: &str) -> u64 {
     let mut acked = 0;
     while let Some(Done { tags, partition, outcome, .. }) = producer.done() {
         let outcome = outcome.map_err(Exception::from);
-        for (tag, place) in tags.into_iter().zip(0..) {
+        for (tag, index) in tags.into_iter().zip(0..) {
             match &outcome {
-                Ok(base) => {
+                Ok(base_offset) => {
                     acked += 1;
-                    let told = json!({
+                    let fields = json!({
                         "key": tag.key,
                         "value": tag.value,
-                        "offset": if *base < 0 { -1 } else { base + place },
+                        "offset": if *base_offset < 0 { -1 } else { base_offset + index },
                         "topic": topic,
                         "partition": partition,
                     });
-                    event("producer_send_success", &told);
+                    print_event("producer_send_success", &fields);
                 }
-                Err(thrown) => failure(topic, tag.key.as_deref(), &tag.value, thrown),
+                Err(thrown) => print_send_error(topic, tag.key.as_deref(), &tag.value, thrown),
             }
         }
     }
     acked
 }
 
-fn failure(topic: &str, key: Option<&str>, value: &str, thrown: &Exception) {
-    event(
+fn print_send_error(topic: &str, key: Option<&str>, value: &str, thrown: &Exception) {
+    print_event(
         "producer_send_error",
         &json!({
             "topic": topic,
@@ -201,16 +215,16 @@ fn failure(topic: &str, key: Option<&str>, value: &str, thrown: &Exception) {
     );
 }
 
-/// Prints an event as a line of JSON: its timestamp, its name and the fields of `more`.
-pub(crate) fn event(name: &str, more: &Value) {
-    say(&event_line(name, more));
+/// Prints an event as a line of JSON: its timestamp, its name and the object `fields`.
+pub(crate) fn print_event(name: &str, fields: &Value) {
+    say(&event_line(name, fields));
 }
 
 /// Formats an event as a line of JSON.
-pub(crate) fn event_line(name: &str, more: &Value) -> String {
+pub(crate) fn event_line(name: &str, fields: &Value) -> String {
     let mut line = json!({"timestamp": Clock::System.now(), "name": name});
-    if let (Some(line), Some(more)) = (line.as_object_mut(), more.as_object()) {
-        line.extend(more.clone());
+    if let (Some(line), Some(fields)) = (line.as_object_mut(), fields.as_object()) {
+        line.extend(fields.clone());
     }
     format!("{line}\n")
 }

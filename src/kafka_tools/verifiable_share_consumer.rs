@@ -7,9 +7,9 @@ use std::ops::ControlFlow;
 use serde_json::{Value, json};
 
 use super::console_consumer::write;
-use super::verifiable_producer::{event, event_line};
+use super::verifiable_producer::{event_line, print_event};
 use crate::clients::share_consumer::settings::Settings;
-use crate::clients::share_consumer::{AcknowledgeType, Acquired, Outcome, Range, ShareConsumer};
+use crate::clients::share_consumer::{AcknowledgeType, Acquired, Outcome, ShareConsumer};
 use crate::hash_order::sort_by_text;
 use vltava_client::admin::settings::{self, GROUP};
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         say(&TOOL.help().to_string());
         return 0;
     }
-    match TOOL.parse(args).and_then(|parsed| options(&parsed)) {
+    match TOOL.parse(args).and_then(|parsed| read_options(&parsed)) {
         Ok(Ok((settings, options))) => tool::run(consume(settings, options)),
         Ok(Err(thrown)) => thrown.report(),
         Err(stop) => stop.report(1),
@@ -45,6 +45,7 @@ struct Options {
     bootstrap: String,
     /// The properties of the file that the user names.
     properties: Properties,
+    /// The number of acknowledged records after which the tool exits.
     max: u64,
     verbose: bool,
     mode: Mode,
@@ -56,9 +57,9 @@ struct Options {
 
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
-fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
+fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
-    let (mode, pattern) = match acknowledgements(parsed) {
+    let (mode, pattern) = match read_acknowledgement_options(parsed) {
         Ok(parsed) => parsed,
         Err(thrown) => return Ok(Err(thrown)),
     };
@@ -70,14 +71,17 @@ fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, St
             "--ack-pattern needs accept, release or reject too: renew alone never finishes a record",
         ));
     }
+
     let value = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
     let properties = match parsed.value("command-config").map(tool::properties_of).transpose() {
         Ok(properties) => properties.unwrap_or_default(),
         Err(thrown) => return Err(TOOL.wrong(&thrown.message)),
     };
-    let mut all = properties.clone();
-    all.push(("group.id".to_owned(), value("group-id")));
-    all.push(("bootstrap.servers".to_owned(), value("bootstrap-server")));
+    let mut consumer_properties = properties.clone();
+    consumer_properties.push(("group.id".to_owned(), value("group-id")));
+    consumer_properties.push(("bootstrap.servers".to_owned(), value("bootstrap-server")));
+
+    let reset = value("offset-reset-strategy").to_lowercase();
     let options = Options {
         bootstrap: value("bootstrap-server"),
         properties,
@@ -85,12 +89,15 @@ fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, St
         verbose: parsed.has("verbose"),
         mode,
         pattern,
-        reset: Some(value("offset-reset-strategy").to_lowercase()).filter(|text| !text.is_empty()),
+        reset: if reset.is_empty() { None } else { Some(reset) },
     };
-    Ok(Settings::new(&value("topic"), &all).map(|settings| (settings, options)))
+    Ok(Settings::new(&value("topic"), &consumer_properties).map(|settings| (settings, options)))
 }
 
-fn acknowledgements(parsed: &Parsed) -> Result<(Mode, Vec<AcknowledgeType>), Exception> {
+/// Reads `--acknowledgement-mode` and `--ack-pattern`.
+fn read_acknowledgement_options(
+    parsed: &Parsed,
+) -> Result<(Mode, Vec<AcknowledgeType>), Exception> {
     let no_constant = |class: &str, name: &str| {
         Exception::plain(format!("No enum constant org.apache.kafka.{class}.{name}"))
     };
@@ -101,29 +108,39 @@ fn acknowledgements(parsed: &Parsed) -> Result<(Mode, Vec<AcknowledgeType>), Exc
         "ASYNC" => Mode::Async,
         _ => return Err(no_constant("tools.VerifiableShareConsumer.AcknowledgementMode", &name)),
     };
-    let names = parsed.value("ack-pattern").filter(|text| !text.is_empty()).into_iter();
-    let kind = |name: &str| match name.trim().to_uppercase().as_str() {
-        "ACCEPT" => Ok(AcknowledgeType::Accept),
-        "RELEASE" => Ok(AcknowledgeType::Release),
-        "REJECT" => Ok(AcknowledgeType::Reject),
-        "RENEW" => Ok(AcknowledgeType::Renew),
-        name => Err(no_constant("clients.consumer.AcknowledgeType", name)),
-    };
-    Ok((mode, names.flat_map(|text| text.split(',')).map(kind).collect::<Result<_, _>>()?))
+
+    let mut pattern = Vec::new();
+    if let Some(names) = parsed.value("ack-pattern")
+        && !names.is_empty()
+    {
+        for name in names.split(',') {
+            pattern.push(match name.trim().to_uppercase().as_str() {
+                "ACCEPT" => AcknowledgeType::Accept,
+                "RELEASE" => AcknowledgeType::Release,
+                "REJECT" => AcknowledgeType::Reject,
+                "RENEW" => AcknowledgeType::Renew,
+                name => return Err(no_constant("clients.consumer.AcknowledgeType", name)),
+            });
+        }
+    }
+    Ok((mode, pattern))
 }
 
 /// Consumes until enough records are acknowledged or the tool is interrupted. Returns the exit code.
 async fn consume(settings: Settings, options: Options) -> i32 {
-    event("startup_complete", &json!({}));
+    print_event("startup_complete", &json!({}));
     if let Some(reset) = &options.reset {
         match set_reset(&settings.group, reset, &options).await {
-            Ok(()) => event("offset_reset_strategy_set", &json!({"offsetResetStrategy": reset})),
+            Ok(()) => {
+                print_event("offset_reset_strategy_set", &json!({"offsetResetStrategy": reset}))
+            }
             Err(thrown) => {
-                log_end(&thrown);
-                return end(0);
+                thrown.report_soft();
+                return print_shutdown(0);
             }
         }
     }
+
     let mut consumer = ShareConsumer::new(settings);
     let mut renewed = BTreeMap::new();
     let mut acknowledged = 0;
@@ -134,48 +151,47 @@ async fn consume(settings: Settings, options: Options) -> i32 {
             polled = consumer.poll(None) => polled,
             signal = &mut interrupt => {
                 code = signal;
-                event("shutdown_requested", &json!({}));
+                print_event("shutdown_requested", &json!({}));
                 break;
             }
         };
-        acknowledged += tell_outcomes(&mut consumer, &options);
+        acknowledged += print_outcomes(&mut consumer, &options);
+
         let taken = match polled {
-            Ok(all) if all.is_empty() => continue,
-            Ok(all) => take(&mut consumer, &all, &options, &mut renewed),
+            Ok(acquired) if acquired.is_empty() => continue,
+            Ok(acquired) => print_and_acknowledge(&mut consumer, &acquired, &options, &mut renewed),
             Err(thrown) => Err(thrown),
         };
+        // In the automatic mode, the acknowledgements go out with the next fetch.
         let committed = match taken {
             Ok(()) if options.mode != Mode::Auto => tokio::select! {
                 committed = consumer.commit() => committed,
                 signal = &mut interrupt => {
                     code = signal;
-                    event("shutdown_requested", &json!({}));
+                    print_event("shutdown_requested", &json!({}));
                     break;
                 }
             },
             other => other,
         };
-        acknowledged += tell_outcomes(&mut consumer, &options);
+        acknowledged += print_outcomes(&mut consumer, &options);
         if let Err(thrown) = committed {
-            log_end(&thrown);
+            thrown.report_soft();
             break;
         }
     }
-    tool::unless_interrupted(consumer.close(), &mut code).await;
-    tell_outcomes(&mut consumer, &options);
-    end(code)
-}
 
-fn log_end(thrown: &Exception) {
-    thrown.report_soft();
+    tool::unless_interrupted(consumer.close(), &mut code).await;
+    print_outcomes(&mut consumer, &options);
+    print_shutdown(code)
 }
 
 /// Prints the shutdown events, and returns `code`.
-pub(super) fn end(code: i32) -> i32 {
-    event("shutdown_complete", &json!({}));
+pub(super) fn print_shutdown(code: i32) -> i32 {
+    print_event("shutdown_complete", &json!({}));
     if code == 0 {
         // Kafka's tool prints this event from its shutdown hook, also at a normal exit.
-        event("shutdown_requested", &json!({}));
+        print_event("shutdown_requested", &json!({}));
     }
     code
 }
@@ -190,98 +206,114 @@ async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Ex
     settings::alter(&mut cluster, change).await.map_err(Exception::from)
 }
 
-/// Prints the events for records, then acknowledges them. `renewed` holds each renewed record's position in the
-/// pattern.
-fn take(
+/// Prints the events for the polled records, then acknowledges them. `renewed` holds the position
+/// in the acknowledgement pattern at which each renewed record continues.
+fn print_and_acknowledge(
     consumer: &mut ShareConsumer,
-    all: &[Acquired],
+    polled: &[Acquired],
     options: &Options,
     renewed: &mut BTreeMap<(PartitionId, Offset), usize>,
 ) -> Result<(), Exception> {
     let mut count = 0;
     let mut partitions = Vec::new();
-    let mut told = String::new();
-    let mut answers = Vec::new();
-    for acquired in all {
+    let mut output = String::new();
+    let mut acknowledgements = Vec::new();
+    for acquired in polled {
         let topic = acquired.place.topic.as_str();
         let partition = acquired.place.partition;
         let mut offsets = Vec::new();
         acquired.records(|_, record, _| {
             offsets.push(record.offset);
             if options.verbose {
-                told += &record_data(&acquired.place, record);
+                output += &record_data_line(&acquired.place, record);
             }
             ControlFlow::Continue(())
         })?;
-        for offset in &offsets {
-            let kind = match options.pattern.len() {
-                0 => AcknowledgeType::Accept,
-                length => {
-                    let place = (partition, *offset);
-                    let first = || usize::try_from(*offset).unwrap_or(0) % length;
-                    let at = renewed.remove(&place).unwrap_or_else(first);
-                    let kind = options.pattern.get(at).copied().unwrap_or(AcknowledgeType::Accept);
-                    if kind == AcknowledgeType::Renew {
-                        renewed.insert(place, (at + 1) % length);
-                    }
-                    kind
-                }
-            };
-            answers.push((acquired, *offset, kind));
+
+        for &offset in &offsets {
+            let kind = choose_acknowledgement(&options.pattern, partition, offset, renewed);
+            acknowledgements.push((acquired, offset, kind));
         }
         count += offsets.len();
-        partitions.push(of_partition(topic, partition, &offsets));
+        partitions.push(partition_json(topic, partition, &offsets));
     }
-    told += &event_line("records_consumed", &json!({"count": count, "partitions": partitions}));
-    if !write(told.as_bytes()) {
+
+    // Records are acknowledged only once they have been printed.
+    output += &event_line("records_consumed", &json!({"count": count, "partitions": partitions}));
+    if !write(output.as_bytes()) {
         return Err(Exception::plain("Standard output is closed."));
     }
-    for (acquired, offset, kind) in answers {
+    for (acquired, offset, kind) in acknowledgements {
         consumer.acknowledge(acquired, offset, kind);
     }
     Ok(())
 }
 
-/// The line of the event with a record's content.
-pub(super) fn record_data(at: &TopicPartition, record: &Record<'_>) -> String {
+/// Returns the type from `pattern` with which to acknowledge a record. A record starts at the
+/// position that its offset selects, and moves to the next position each time it is renewed.
+fn choose_acknowledgement(
+    pattern: &[AcknowledgeType],
+    partition: PartitionId,
+    offset: Offset,
+    renewed: &mut BTreeMap<(PartitionId, Offset), usize>,
+) -> AcknowledgeType {
+    if pattern.is_empty() {
+        return AcknowledgeType::Accept;
+    }
+
+    let position = renewed
+        .remove(&(partition, offset))
+        .unwrap_or_else(|| usize::try_from(offset).unwrap_or(0) % pattern.len());
+    let kind = pattern.get(position).copied().unwrap_or(AcknowledgeType::Accept);
+    if kind == AcknowledgeType::Renew {
+        renewed.insert((partition, offset), (position + 1) % pattern.len());
+    }
+    kind
+}
+
+/// Formats the `record_data_line` event, which has a record's content.
+pub(super) fn record_data_line(place: &TopicPartition, record: &Record<'_>) -> String {
     let data = json!({
         "key": record.key.map(String::from_utf8_lossy),
         "value": record.value.map(String::from_utf8_lossy),
-        "topic": at.topic,
-        "partition": at.partition,
+        "topic": place.topic,
+        "partition": place.partition,
         "offset": record.offset,
     });
     event_line("record_data", &data)
 }
 
-fn of_partition(topic: &str, partition: PartitionId, offsets: &[Offset]) -> Value {
+fn partition_json(topic: &str, partition: PartitionId, offsets: &[Offset]) -> Value {
     json!({"topic": topic, "partition": partition, "count": offsets.len(), "offsets": offsets})
 }
 
 /// Prints the outcomes of acknowledgements. Returns the number of records that count as acknowledged.
-fn tell_outcomes(consumer: &mut ShareConsumer, options: &Options) -> u64 {
+fn print_outcomes(consumer: &mut ShareConsumer, options: &Options) -> u64 {
     let mut acknowledged = 0;
     while let Some(outcome) = consumer.outcome() {
-        let (count, told) = told(&outcome, !options.pattern.is_empty());
-        event("offsets_acknowledged", &told);
+        let (count, fields) = describe_outcome(&outcome, !options.pattern.is_empty());
+        print_event("offsets_acknowledged", &fields);
         acknowledged += if outcome.error.is_none() { count } else { 0 };
     }
     acknowledged
 }
 
-fn told(outcome: &Outcome, with_types: bool) -> (u64, Value) {
-    let offsets = |range: &Range| range.first..=range.last;
-    let offsets: Vec<Offset> = outcome.ranges.iter().flat_map(offsets).collect();
+/// Returns the number of records in `outcome`, and the fields of its `offsets_acknowledged` event.
+/// `with_types` adds the number of records for each type of acknowledgement.
+fn describe_outcome(outcome: &Outcome, with_types: bool) -> (u64, Value) {
+    let offsets: Vec<Offset> =
+        outcome.ranges.iter().flat_map(|range| range.first..=range.last).collect();
     let topic = outcome.place.topic.as_str();
     let partition = outcome.place.partition;
-    let mut told = json!({
+    let mut fields = json!({
         "count": offsets.len(),
-        "partitions": [of_partition(topic, partition, &offsets)],
+        "partitions": [partition_json(topic, partition, &offsets)],
     });
     if let Some(error) = &outcome.error {
-        told["error"] = json!(error);
+        fields["error"] = json!(error);
     }
-    told["success"] = json!(outcome.error.is_none());
+    fields["success"] = json!(outcome.error.is_none());
+
     if with_types && outcome.error.is_none() {
         let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
         for range in &outcome.ranges {
@@ -290,19 +322,20 @@ fn told(outcome: &Outcome, with_types: bool) -> (u64, Value) {
         let mut counts: Vec<_> = counts.into_iter().collect();
         sort_by_text(&mut counts, 16, |(name, _)| name);
         let counts = counts.into_iter().map(|(name, count)| (name.to_owned(), json!(count)));
-        told["ackTypeCounts"] = Value::Object(counts.collect());
+        fields["ackTypeCounts"] = Value::Object(counts.collect());
     }
-    (offsets.len() as u64, told)
+    (offsets.len() as u64, fields)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clients::share_consumer::Range;
 
     fn parse(line: &str) -> Result<(Mode, Vec<AcknowledgeType>), String> {
         let line = format!("--bootstrap-server 127.0.0.1:1 --topic t --group-id g {line}");
         let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        match TOOL.parse(&args).and_then(|parsed| options(&parsed)) {
+        match TOOL.parse(&args).and_then(|parsed| read_options(&parsed)) {
             Ok(Ok((_, options))) => Ok((options.mode, options.pattern)),
             Ok(Err(thrown)) => Err(thrown.message),
             Err(Stop::Wrong(wrong)) => Err(wrong.text()),
@@ -337,12 +370,12 @@ mod tests {
             ],
             error: None,
         };
-        let (count, line) = told(&outcome, true);
+        let (count, line) = describe_outcome(&outcome, true);
         assert_eq!(count, 3);
         assert_eq!(line["partitions"][0]["offsets"], json!([3, 4, 7]));
         assert_eq!(line["ackTypeCounts"], json!({"ACCEPT": 2, "REJECT": 1}));
         outcome.error = Some("why".to_owned());
-        let (_, line) = told(&outcome, true);
+        let (_, line) = describe_outcome(&outcome, true);
         assert_eq!((&line["success"], &line["error"]), (&json!(false), &json!("why")));
     }
 }

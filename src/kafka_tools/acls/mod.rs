@@ -24,8 +24,10 @@ type Entries = BTreeMap<Resource, BTreeSet<Entry>>;
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let outcome = options::parse(&USAGE, args).and_then(|options| {
-        act(&options).inspect_err(|stop| {
-            if let (Stop::Throw(thrown), false) = (stop, options.given.has("json")) {
+        execute(&options).inspect_err(|stop| {
+            if let Stop::Throw(thrown) = stop
+                && !options.given.has("json")
+            {
                 vltava_tools::output::say_to_scripts(&format!(
                     "Error while executing ACL command: {thrown}\n"
                 ));
@@ -35,7 +37,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     tool::outcome(outcome, &USAGE)
 }
 
-fn act(options: &Options) -> Result<(), Stop> {
+fn execute(options: &Options) -> Result<(), Stop> {
     let plan = match options.action {
         Action::Add => plan::to_add(&options.given)?,
         Action::Remove => plan::to_remove(&options.given)?,
@@ -52,72 +54,79 @@ fn act(options: &Options) -> Result<(), Stop> {
 }
 
 /// Formats ACL entries as the tool prints them, one per line.
-fn shown<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+fn format_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     let lines: Vec<String> = entries.into_iter().map(|entry| format!("\t{entry}")).collect();
     lines.join("\n")
 }
 
+/// Creates the entries of `plan`, except those that already exist.
 async fn add(cluster: &mut Cluster, plan: Entries) -> Result<(), Stop> {
     for (resource, mut entries) in plan {
-        for known in describe(cluster, [resource.filter()]).await?.into_values().flatten() {
-            if entries.remove(&known) {
-                say(&format!("Acl (pattern={resource}, entry={known}) already exists.\n"));
+        for existing in describe(cluster, [resource.filter()]).await?.into_values().flatten() {
+            if entries.remove(&existing) {
+                say(&format!("Acl (pattern={resource}, entry={existing}) already exists.\n"));
             }
         }
         if entries.is_empty() {
             continue;
         }
-        say(&format!("Adding ACLs for resource `{resource}`: \n {}\n\n", shown(&entries)));
+
+        say(&format!("Adding ACLs for resource `{resource}`: \n {}\n\n", format_entries(&entries)));
         let request = acls::create_request(entries.into_iter().map(|entry| resource.acl(entry)));
         cluster.call(&request).await.map_err(Exception::from)?;
     }
     Ok(())
 }
 
-/// The entries that match any of `filters`, by resource.
+/// Fetches the entries that match any of `filters`, by resource.
 async fn describe(
     cluster: &mut Cluster,
     filters: impl IntoIterator<Item = Filter>,
 ) -> Result<Entries, Stop> {
-    let mut found = Entries::new();
+    let mut entries = Entries::new();
     for filter in filters {
         let acls = acls::describe(cluster, filter).await.map_err(Exception::from)?;
         for (resource, entry) in acls.into_iter().filter_map(plan::read) {
-            found.entry(resource).or_default().insert(entry);
+            entries.entry(resource).or_default().insert(entry);
         }
     }
-    Ok(found)
+    Ok(entries)
 }
 
+/// Deletes the entries of `plan`, or all entries of a resource for which `plan` names none. Asks
+/// for confirmation for each resource, unless `force` is set.
 async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
     let mut removed = Vec::new();
     for (resource, entries) in plan {
         let question = if entries.is_empty() {
             format!("Delete every ACL that matches `{resource}`? (y/n)\n")
         } else {
-            let entries = shown(&entries);
+            let entries = format_entries(&entries);
             format!("Delete these ACLs: \n {entries}\n wherever `{resource}` matches? (y/n)\n")
         };
         if !force && !confirm(&question)? {
             continue;
         }
+
         let mut filters: Vec<_> =
             entries.into_iter().map(|entry| acls::exactly(resource.acl(entry))).collect();
         if filters.is_empty() {
             filters.push(resource.filter());
         }
+        // The entries are listed only to report them, so a failure does not prevent the deletion.
         let matching = describe(cluster, filters.clone()).await.ok();
         acls::delete(cluster, filters).await.map_err(Exception::from)?;
+
         if matching.as_ref().is_some_and(Entries::is_empty) && vltava_tools::output::may_remark() {
             vltava_tools::output::warn(&format!(
                 "No ACL of `{resource}` matches, so none was removed."
             ));
         }
-        let told = |(of, all): (Resource, BTreeSet<Entry>)| {
-            format!("{} of `{of}`", counted(all.len(), "ACL"))
-        };
-        removed.extend(matching.into_iter().flatten().map(told));
+        for (resource, entries) in matching.into_iter().flatten() {
+            removed.push(format!("{} of `{resource}`", counted(entries.len(), "ACL")));
+        }
     }
+
     crate::destroyed::tell(cluster, "Removed", &removed).await;
     Ok(())
 }
@@ -134,15 +143,18 @@ fn confirm(question: &str) -> Result<bool, Stop> {
     Ok(line.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
+/// Prints the entries of the named resources and principals, or all entries if none is named.
 async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
     let filters = plan::resources(&options.given)?;
     let principals = plan::principals(&options.given, "principal")?;
-    let all = filters.is_empty().then(acls::any);
-    let found = describe(cluster, filters.iter().map(Resource::filter).chain(all)).await?;
+    let match_all = filters.is_empty().then(acls::any);
+    let entries = describe(cluster, filters.iter().map(Resource::filter).chain(match_all)).await?;
+
     if options.given.has("json") {
-        let all = found.iter().flat_map(|(of, all)| all.iter().map(move |entry| (of, entry)));
-        let wanted =
-            all.filter(|(_, it)| principals.is_empty() || principals.contains(&it.principal));
+        let wanted = entries
+            .iter()
+            .flat_map(|(resource, entries)| entries.iter().map(move |entry| (resource, entry)))
+            .filter(|(_, entry)| principals.is_empty() || principals.contains(&entry.principal));
         tool::say_json(wanted.map(|(resource, entry)| {
             json!({
                 "resource_type": resource.resource_type.name(),
@@ -156,21 +168,25 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
         }));
         return Ok(());
     }
+
     if principals.is_empty() {
-        print(&found, |_| true);
+        print(&entries, |_| true);
     }
     for principal in &principals {
         say(&format!("ACLs for principal `{principal}`\n"));
-        print(&found, |entry| entry.principal == *principal);
+        print(&entries, |entry| entry.principal == *principal);
     }
     Ok(())
 }
 
-fn print(found: &Entries, wanted: impl Fn(&Entry) -> bool) {
-    for (resource, entries) in found {
+fn print(by_resource: &Entries, wanted: impl Fn(&Entry) -> bool) {
+    for (resource, entries) in by_resource {
         let entries: Vec<_> = entries.iter().filter(|entry| wanted(entry)).collect();
         if !entries.is_empty() {
-            say(&format!("Current ACLs for resource `{resource}`: \n {}\n\n", shown(entries)));
+            say(&format!(
+                "Current ACLs for resource `{resource}`: \n {}\n\n",
+                format_entries(entries)
+            ));
         }
     }
 }

@@ -35,6 +35,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         (true, false) => "bootstrap-server",
         (false, _) => "bootstrap-controller",
     };
+
     let mut asked = ACTIONS.iter().filter(|(name, _)| given.has(name));
     let (Some((_, action)), None) = (asked.next(), asked.next()) else {
         return refuse("Command must include exactly one action: --list, --add, --remove. ");
@@ -43,6 +44,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     Ok(Options { action: *action, server, given })
 }
 
+/// Refuses options that exclude each other, or that lack an option which they need.
 fn check_combinations(given: &Given) -> Result<(), Stop> {
     given.exclude(
         "list",
@@ -59,7 +61,9 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
         ["topic", "group", "cluster", "transactional-id", "delegation-token", "user-principal"];
     given.exclude("role", &resources)?;
     given.exclude("role", &["operation", "producer", "consumer", "resource-pattern-type"])?;
+
     let has = |name: &str| given.has(name);
+    let has_producer_resource = has("cluster") || has("transactional-id");
     let refusals = [
         (
             has("principal") && !has("list"),
@@ -76,14 +80,12 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
         ),
         (
             has("consumer")
-                && (!has("topic")
-                    || !has("group")
-                    || (!has("producer") && (has("cluster") || has("transactional-id")))),
+                && (!has("topic") || !has("group") || (!has("producer") && has_producer_resource)),
             "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option \
              should be specified.",
         ),
     ];
-    match refusals.into_iter().find(|(wrong, _)| *wrong) {
+    match refusals.into_iter().find(|(applies, _)| *applies) {
         Some((_, why)) => Err(Stop::Usage(why.to_owned())),
         None => Ok(()),
     }

@@ -51,7 +51,7 @@ impl fmt::Display for Entry {
     }
 }
 
-/// The resource and the entry of an ACL; none if one of its numbers is unknown.
+/// Splits an ACL into its resource and its entry. Returns `None` if one of its codes is unknown.
 pub(super) fn read(acl: Acl) -> Option<(Resource, Entry)> {
     let resource = Resource {
         resource_type: ResourceType::from_code(acl.resource_type)?,
@@ -99,43 +99,47 @@ pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>
     Ok(plan)
 }
 
-/// The entries to remove: all entries of a resource if none is named.
+/// Returns the entries that the command line describes. A resource has no entries if no principal
+/// is named, which for a removal means all of its entries.
 pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
-    let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
-    let producer = given.has("producer");
-    let consumer = given.has("consumer");
     let resources = resources(given)?;
     if let Some(name) = given.value("preset")? {
-        return of_preset(given, presets::find(name).map_err(Stop::Usage)?, resources);
+        return plan_preset(given, presets::find(name).map_err(Stop::Usage)?, resources);
     }
     if given.has("role") {
-        return of_roles(given, resources);
+        return plan_roles(given, resources);
     }
     if resources.is_empty() {
         return Err(Stop::Usage(
             "Name a resource, such as --topic NAME, --group NAME or --cluster.".to_owned(),
         ));
     }
-    let mut say = |kind: ResourceType, operations: &[Operation]| -> Result<(), Stop> {
+
+    // `--producer` and `--consumer` stand for the operations that such a client needs.
+    let producer = given.has("producer");
+    let consumer = given.has("consumer");
+    let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
+    let mut add = |kind: ResourceType, operations: &[Operation]| -> Result<(), Stop> {
         let named = entries(given, &operations.iter().copied().map(Some).collect::<Vec<_>>())?;
-        for resource in resources.iter().filter(|one| one.resource_type == kind) {
+        for resource in resources.iter().filter(|resource| resource.resource_type == kind) {
             plan.entry(resource.clone()).or_default().extend(named.iter().cloned());
         }
         Ok(())
     };
     if producer {
-        say(ResourceType::Topic, &[Write, Describe, Create])?;
-        say(ResourceType::TransactionalId, &[Write, Describe])?;
+        add(ResourceType::Topic, &[Write, Describe, Create])?;
+        add(ResourceType::TransactionalId, &[Write, Describe])?;
     }
     if consumer {
-        say(ResourceType::Topic, &[Read, Describe])?;
-        say(ResourceType::Group, &[Read])?;
+        add(ResourceType::Topic, &[Read, Describe])?;
+        add(ResourceType::Group, &[Read])?;
     }
     if producer && given.has("idempotent") {
         let cluster = entries(given, &[Some(IdempotentWrite)])?;
         plan.entry(cluster_resource()).or_default().extend(cluster);
     }
+
     if !producer && !consumer {
         let named = given.values("operation");
         let named: Vec<&str> = if named.is_empty() { vec!["All"] } else { named };
@@ -147,15 +151,15 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     Ok(plan)
 }
 
-/// The entries of `--preset`.
-fn of_preset(
+/// Returns the entries with the operations that `preset` grants on each of `resources`.
+fn plan_preset(
     given: &Given,
     preset: &Preset,
     mut resources: BTreeSet<Resource>,
 ) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     let name = preset.name;
     if preset.is_for_all {
-        if resources.iter().any(|one| one.resource_type != ResourceType::Cluster) {
+        if resources.iter().any(|resource| resource.resource_type != ResourceType::Cluster) {
             return Err(Stop::Usage(format!("{name} is for the whole cluster: name no resource.")));
         }
         resources.extend(preset.grants.iter().map(|&(resource_type, _)| match resource_type {
@@ -167,10 +171,13 @@ fn of_preset(
             "{name} needs a --topic, a --group or a --transactional-id."
         )));
     }
+
     let mut plan = BTreeMap::new();
     for resource in resources {
         let kind = resource.resource_type;
-        let Some((_, operations)) = preset.grants.iter().find(|(one, _)| *one == kind) else {
+        let Some((_, operations)) =
+            preset.grants.iter().find(|(granted_on, _)| *granted_on == kind)
+        else {
             return Err(Stop::Usage(format!("{name} allows nothing on a {}.", kind.spelled())));
         };
         let operations: Vec<_> = operations.iter().copied().map(Some).collect();
@@ -180,26 +187,27 @@ fn of_preset(
 }
 
 /// The entries of `--role`, which give roles to users and groups, or withhold them.
-fn of_roles(
+fn plan_roles(
     given: &Given,
     resources: BTreeSet<Resource>,
 ) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     let members = entries(given, &[Some(Operation::Read)])?;
-    if given.has("add") && members.iter().any(|one| one.principal.starts_with(ROLE)) {
+    if given.has("add") && members.iter().any(|member| member.principal.starts_with(ROLE)) {
         return Err(Stop::Usage("A role cannot have a role: name users or groups.".to_owned()));
     }
-    if resources.iter().any(|one| one.name == ROLES) {
+    if resources.iter().any(|resource| resource.name == ROLES) {
         return Err(Stop::Usage("--role needs a name.".to_owned()));
     }
     Ok(resources.into_iter().map(|resource| (resource, members.clone())).collect_map())
 }
 
-/// The operation with this name on command lines, in any case.
+/// Returns the operation that `name` spells on a command line, ignoring case.
 fn operation(name: &str) -> Option<Operation> {
     let name = name.trim();
-    Operation::ALL.iter().copied().find(|one| one.spelled().eq_ignore_ascii_case(name))
+    Operation::ALL.iter().copied().find(|operation| operation.spelled().eq_ignore_ascii_case(name))
 }
 
+/// Checks that each resource supports every operation. `None` stands for an unknown operation.
 fn check_operations(
     resources: &BTreeSet<Resource>,
     operations: &[Option<Operation>],
@@ -207,11 +215,14 @@ fn check_operations(
     for resource in resources {
         let mut supported = resource.resource_type.operations().to_vec();
         supported.push(Operation::All);
-        let fits = |one: &Option<Operation>| one.is_some_and(|one| supported.contains(&one));
-        if operations.iter().all(fits) {
+        let are_supported = operations
+            .iter()
+            .all(|operation| operation.is_some_and(|operation| supported.contains(&operation)));
+        if are_supported {
             continue;
         }
-        let mut names: Vec<_> = supported.iter().map(|one| one.name()).collect();
+
+        let mut names: Vec<_> = supported.iter().map(|operation| operation.name()).collect();
         names.sort_unstable();
         return Err(Stop::Usage(format!(
             "ResourceType {} only supports operations [{}]",
@@ -225,23 +236,22 @@ fn check_operations(
 /// An entry for every combination of principal, host and operation.
 fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<Entry>, Exception> {
     let mut entries = BTreeSet::new();
-    for (permission_type, principal, host) in [
+    for (permission_type, principal_option, host_option) in [
         (PermissionType::Allow, "allow-principal", "allow-host"),
         (PermissionType::Deny, "deny-principal", "deny-host"),
     ] {
-        let mut hosts = given.values(host);
+        let mut hosts = given.values(host_option);
         if hosts.is_empty() {
             hosts.push(WILDCARD);
         }
-        for principal in principals(given, principal)? {
-            for (&operation, host) in operations
-                .iter()
-                .flatten()
-                .flat_map(|one| hosts.iter().map(move |host| (one, host)))
-            {
-                let principal = principal.clone();
-                let host = host.trim().to_owned();
-                entries.insert(Entry { principal, host, operation, permission_type });
+        for principal in principals(given, principal_option)? {
+            for &operation in operations.iter().flatten() {
+                entries.extend(hosts.iter().map(|host| Entry {
+                    principal: principal.clone(),
+                    host: host.trim().to_owned(),
+                    operation,
+                    permission_type,
+                }));
             }
         }
     }
@@ -265,9 +275,11 @@ fn pattern_type(given: &Given) -> Result<PatternType, Exception> {
     let Some(text) = given.value("resource-pattern-type")? else {
         return Ok(PatternType::Literal);
     };
-    let wrong =
-        || format!("--resource-pattern-type takes any, match, literal or prefixed, not '{text}'.");
-    PatternType::from_name(text).ok_or_else(|| Exception::plain(wrong()))
+    PatternType::from_name(text).ok_or_else(|| {
+        Exception::plain(format!(
+            "--resource-pattern-type takes any, match, literal or prefixed, not '{text}'."
+        ))
+    })
 }
 
 fn cluster_resource() -> Resource {
@@ -294,10 +306,13 @@ pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> 
             resources.insert(Resource { resource_type, name: name.to_owned(), pattern_type });
         }
     }
+
+    // A role is stored as a topic resource with a reserved prefix.
     for role in given.values("role").into_iter().map(str::trim) {
         let name = format!("{ROLES}{}", role.strip_prefix(ROLE).unwrap_or(role));
         resources.insert(Resource { resource_type: ResourceType::Topic, name, pattern_type });
     }
+
     if pattern_type == PatternType::Literal && (given.has("cluster") || given.has("idempotent")) {
         resources.insert(cluster_resource());
     }

@@ -1,5 +1,5 @@
-//! The producer of the tools: that of [`vltava_client::producer`], with Kafka's properties and Java's exceptions. The
-//! properties are checked against each other as Kafka's client does.
+//! The tools' producer: [`vltava_client::producer`] with Kafka's properties and Java's exceptions.
+//! The properties are checked against each other as Kafka's client does.
 
 use std::time::Duration;
 
@@ -18,11 +18,12 @@ const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartition
 pub(crate) struct Settings {
     /// The client configuration, for connections.
     config: ClientConfig,
+    /// The settings for the producer itself.
     pub(crate) writing: producer::Settings,
 }
 
 impl Settings {
-    /// The settings in `properties`, and the producer's defaults for all others.
+    /// Reads and checks the settings in `properties`. Missing settings get the producer's defaults.
     pub(crate) fn new(properties: &Properties) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Producer, properties)?;
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
@@ -39,6 +40,7 @@ impl Settings {
             let why = "transactional.id needs enable.idempotence=true.";
             return Err(config_exception(why.to_owned()));
         }
+
         let writing = producer::Settings {
             connection: config.connection("producer-1"),
             acks,
@@ -62,7 +64,7 @@ impl Settings {
         Ok(Self { config, writing })
     }
 
-    /// A producer to `topic`. Nothing is connected yet.
+    /// Creates a producer for `topic`, without connecting yet.
     pub(crate) fn producer<T: Send + 'static>(self, topic: &str) -> Producer<T> {
         Producer::new(self.writing, topic, |connection, deadline| {
             self.config.cluster(connection, deadline)
@@ -87,7 +89,8 @@ fn is_idempotent(
              {in_flight_max}."
         )));
     }
-    let is_asked_for = config.is_given("enable.idempotence");
+
+    let is_explicit = config.is_given("enable.idempotence");
     let contradiction = if retries == 0 {
         Some("enable.idempotence needs retries above 0.")
     } else if acks != -1 {
@@ -96,13 +99,14 @@ fn is_idempotent(
         None
     };
     match contradiction {
-        Some(why) if is_asked_for => Err(config_exception(why.to_owned())),
+        Some(why) if is_explicit => Err(config_exception(why.to_owned())),
         Some(_) => Ok(false),
         None => Ok(true),
     }
 }
 
-/// `delivery.timeout.ms`, which must leave time for one attempt.
+/// Returns `delivery.timeout.ms`, which must leave time for one attempt. The default is raised if
+/// necessary, but an explicit value that is too short is an error.
 fn delivery_timeout(config: &ClientConfig) -> Result<Duration, Exception> {
     let attempt = config.linger().saturating_add(config.request_timeout());
     if config.delivery_timeout() < attempt && config.is_given("delivery.timeout.ms") {

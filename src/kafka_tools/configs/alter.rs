@@ -11,10 +11,12 @@ use vltava_tools::options::Exception;
 use vltava_tools::say;
 use vltava_tools::tool::{self, Properties};
 
+/// Applies `--add-config`, `--add-config-file` and `--delete-config` to the entity.
 pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let given = &options.given;
     let kind = options.kind;
     let entity = options.entity.clone().unwrap_or_default();
+
     let mut added = match given.value("add-config-file")? {
         Some(path) => tool::properties_of(path)?,
         None => Vec::new(),
@@ -22,10 +24,14 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     if let Some(text) = given.value("add-config")? {
         added.extend(parse(text)?);
     }
-    let with_unit = |(name, value): (String, String)| {
-        (name.clone(), vltava_tools::amounts::of_setting(&name, value))
-    };
-    let added = last_of_each(added.into_iter().map(with_unit).collect());
+    let added = added
+        .into_iter()
+        .map(|(name, value)| {
+            let value = vltava_tools::amounts::of_setting(&name, value);
+            (name, value)
+        })
+        .collect();
+    let added = keep_last_values(added);
     check_keys(&added)?;
     let deleted: Vec<_> = given
         .values("delete-config")
@@ -33,11 +39,14 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
         .flat_map(|names| java::tokens(names, ','))
         .map(|name| name.trim().to_owned())
         .collect();
+
+    // Users, clients and addresses have quotas and credentials instead of settings.
     let Some(resource_type) = kind.resource_type() else {
         users::alter(cluster, options, &added, &deleted).await?;
-        completed(kind, &entity);
+        print_completed(kind, &entity);
         return Ok(());
     };
+
     if kind == Kind::BrokerLoggers {
         let names = added.iter().map(|(name, _)| name).chain(&deleted);
         check_loggers(cluster, options, &entity, names).await?;
@@ -45,13 +54,13 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     let set = added.into_iter().map(|(name, value)| settings::operation(name, Some(value), false));
     let delete = deleted.iter().map(|name| settings::operation(name, Some(String::new()), true));
     let change = settings::change_by(resource_type, &entity, set.chain(delete));
-    settings::alter(cluster, change).await.map_err(failed)?;
-    completed(kind, &entity);
+    settings::alter(cluster, change).await.map_err(to_exception)?;
+    print_completed(kind, &entity);
     Ok(())
 }
 
 /// The exception of a failed change. For a broker that does not exist, Kafka's tool reports a timeout.
-fn failed(error: ClientError) -> Exception {
+fn to_exception(error: ClientError) -> Exception {
     if error.code() != Some(ErrorCode::BrokerNotAvailable) {
         return error.into();
     }
@@ -61,43 +70,44 @@ fn failed(error: ClientError) -> Exception {
     .into()
 }
 
-fn completed(kind: Kind, entity: &str) {
+fn print_completed(kind: Kind, entity: &str) {
     say(&if entity.is_empty() {
         format!("Completed updating default config for {} in the cluster.\n", kind.name())
     } else {
-        format!("Completed updating config for {} {entity}.\n", kind.one())
+        format!("Completed updating config for {} {entity}.\n", kind.singular())
     });
 }
 
 /// Keeps only the last value of each key: a broker refuses a request that names a key twice.
-fn last_of_each(added: Properties) -> Properties {
+fn keep_last_values(added: Properties) -> Properties {
     added.into_iter().collect_map().into_iter().collect()
 }
 
 /// Checks the keys before they are sent, because brokers keep settings that they do not know. Loggers of inner classes
 /// have a `$`.
 fn check_keys(added: &Properties) -> Result<(), Exception> {
-    let legal = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
-    match added.iter().find(|(name, _)| !name.chars().all(legal)) {
-        Some((name, _)) => {
-            // Anything but words may be a line of a key, or a password after a wrong separator.
-            let is_words = name.chars().all(|it| it.is_lowercase() || it == ' ');
-            let name = if is_words { name } else { vltava_protocol::events::HIDDEN };
-            Err(Exception::plain(format!("Invalid character found for config key: {name}")))
-        }
-        None => Ok(()),
-    }
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
+    let Some((name, _)) = added.iter().find(|(name, _)| !name.chars().all(is_legal)) else {
+        return Ok(());
+    };
+
+    // Show the name only if it consists of words. Anything else may be a line of a private key, or
+    // a password after a wrong separator.
+    let is_words = name.chars().all(|letter| letter.is_lowercase() || letter == ' ');
+    let name = if is_words { name } else { vltava_protocol::events::HIDDEN };
+    Err(Exception::plain(format!("Invalid character found for config key: {name}")))
 }
 
+/// Checks that the broker `entity` has a logger for each of `names`.
 async fn check_loggers<'a>(
     cluster: &mut Cluster,
     options: &Options,
     entity: &str,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<(), Exception> {
-    let known = describe::settings_of(cluster, options, entity).await?;
+    let loggers = describe::fetch_settings(cluster, options, entity).await?;
     let unknown: Vec<_> = names
-        .filter(|name| !known.iter().any(|config| config.name == **name))
+        .filter(|name| !loggers.iter().any(|config| config.name == **name))
         .map(String::as_str)
         .collect();
     if unknown.is_empty() {
@@ -129,6 +139,7 @@ fn parse(text: &str) -> Result<Properties, Exception> {
     while parts.len() > 1 && parts.last().is_some_and(String::is_empty) {
         parts.pop();
     }
+
     let mut properties = Properties::new();
     for part in parts {
         let Some((name, value)) = part.split_once('=') else {
@@ -155,7 +166,7 @@ mod tests {
         );
         assert_eq!(parse("a=1,,"), Ok(vec![pair("a", "1")]));
         assert!(parse("a").is_err() && parse("").is_err() && parse("a=1,,b=2").is_err());
-        let twice = parse("b=1,a=2,b=3").map(last_of_each);
+        let twice = parse("b=1,a=2,b=3").map(keep_last_values);
         assert_eq!(twice, Ok(vec![pair("a", "2"), pair("b", "3")]));
     }
 

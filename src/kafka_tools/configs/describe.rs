@@ -12,19 +12,21 @@ use vltava_protocol::error::ErrorCode;
 use vltava_tools::options::Exception;
 use vltava_tools::{say, tool};
 
+/// Prints the settings of the named entity, or of every entity of the type.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let kind = options.kind;
     let is_json = options.given.has("json");
     if kind.resource_type().is_none() {
         return users::describe(cluster, options).await;
     }
+
     let existing =
-        if options.by_controller() { None } else { Some(entities(cluster, kind).await?) };
+        if options.by_controller() { None } else { Some(list_entities(cluster, kind).await?) };
     let entities = match (&options.entity, existing) {
         (Some(name), Some(existing)) if !name.is_empty() && !existing.contains(name) => {
             let why = format!(
                 "The {} '{name}' doesn't exist and doesn't have dynamic config.",
-                kind.one()
+                kind.singular()
             );
             if is_json {
                 return Err(Exception::plain(why));
@@ -35,31 +37,35 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         (Some(name), _) => vec![name.clone()],
         (None, Some(mut existing)) => {
             if kind == Kind::Brokers {
+                // The empty name stands for the default that applies to all brokers.
                 existing.push(String::new());
             }
             existing
         }
         (None, None) => vec![String::new()],
     };
-    let all = options.given.has("all");
+
+    let shows_all = options.given.has("all");
     let mut described = Vec::new();
     for entity in entities {
-        let source = kind.source(entity.is_empty()).filter(|_| !all);
-        let mut configs = settings_of(cluster, options, &entity).await?;
+        // Without `--all`, show only what is set on the entity itself.
+        let source = if shows_all { None } else { kind.source(entity.is_empty()) };
+        let mut configs = fetch_settings(cluster, options, &entity).await?;
         configs.retain(|config| source.is_none_or(|source| source == config.config_source));
         if is_json {
-            let name = Some(entity).filter(|name| !name.is_empty());
+            let name = if entity.is_empty() { None } else { Some(entity) };
             let configs = Value::from_iter(configs.iter().map(setting_json));
-            described.push(json!({"entity": {kind.one(): name}, "configs": configs}));
+            described.push(json!({"entity": {kind.singular(): name}, "configs": configs}));
             continue;
         }
-        let which = if all { "All" } else { "Dynamic" };
+
+        let which = if shows_all { "All" } else { "Dynamic" };
         let mut text = if entity.is_empty() {
             format!("Default configs for {} in the cluster are:\n", kind.name())
         } else {
-            format!("{which} configs for {} {entity} are:\n", kind.one())
+            format!("{which} configs for {} {entity} are:\n", kind.singular())
         };
-        text.extend(configs.iter().map(line));
+        text.extend(configs.iter().map(format_setting));
         say(&text);
     }
     if is_json {
@@ -77,24 +83,24 @@ fn setting_json(config: &Setting) -> Value {
     })
 }
 
-/// The settings of an entity, by name.
-pub(super) async fn settings_of(
+/// Fetches the settings of an entity, sorted by name.
+pub(super) async fn fetch_settings(
     cluster: &mut Cluster,
     options: &Options,
     entity: &str,
 ) -> Result<Vec<Setting>, Exception> {
     let kind = options.kind.resource_type().unwrap_or_default();
-    let found = settings::describe(cluster, kind, entity, Scope::Synonyms).await;
-    let mut configs = found.map_err(|error| match error.code() {
+    let described = settings::describe(cluster, kind, entity, Scope::Synonyms).await;
+    let mut configs = described.map_err(|error| match error.code() {
         Some(ErrorCode::BrokerNotAvailable) => error.into(),
         _ => Exception::from(error),
     })?;
-    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    configs.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(configs)
 }
 
-/// The entities of a type that exist or have settings.
-async fn entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exception> {
+/// Lists the names of the entities of a type that exist or have settings, in sorted order.
+async fn list_entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exception> {
     let mut names: Vec<String> = match kind {
         Kind::Topics => {
             let answer = cluster.metadata(None, true).await?;
@@ -113,7 +119,7 @@ async fn entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exce
     Ok(names)
 }
 
-fn line(config: &Setting) -> String {
+fn format_setting(config: &Setting) -> String {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let synonyms = config.synonyms.iter().map(|synonym| {
         let source = ConfigSource::name_of(synonym.source);
@@ -151,7 +157,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            line(&config),
+            format_setting(&config),
             "  retention.bytes=7 sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:retention.bytes=7, DEFAULT_CONFIG:log.retention.bytes=-1}\n"
         );
     }

@@ -16,13 +16,16 @@ const USAGE: Usage = Usage::new(&CONFIGS);
 pub(crate) fn run(args: &[String]) -> i32 {
     let outcome = options::parse(&USAGE, args).and_then(|options| {
         let mut cluster = tool::admin_cluster(&options.given, options.server())?;
-        Ok(match options.given.has("alter") {
-            true => tool::run(alter::alter(&mut cluster, &options)),
-            false => tool::run(describe::describe(&mut cluster, &options)),
-        }?)
+        if options.given.has("alter") {
+            tool::run(alter::alter(&mut cluster, &options))?;
+        } else {
+            tool::run(describe::describe(&mut cluster, &options))?;
+        }
+        Ok(())
     });
     if matches!(&outcome, Err(Stop::Throw(thrown)) if !thrown.class.is_empty()) {
-        // Kafka's line goes on with the arguments, which may be passwords.
+        // Kafka's tool adds its arguments to this line. They are left out, as they may be
+        // passwords.
         vltava_tools::output::begin_error("Error while executing config command\n");
     }
     tool::outcome(outcome, &USAGE)

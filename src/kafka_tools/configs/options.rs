@@ -57,7 +57,7 @@ impl Kind {
     }
 
     /// Kafka's name of the type, in the singular.
-    pub(super) fn one(self) -> &'static str {
+    pub(super) fn singular(self) -> &'static str {
         let name = self.name();
         name.strip_suffix('s').unwrap_or(name)
     }
@@ -91,9 +91,9 @@ impl Kind {
 pub(super) struct Options {
     pub(super) given: Given,
     pub(super) kind: Kind,
-    /// The name of the entity; empty for the default entity, none for all.
+    /// The name of the entity: empty for the default entity, and `None` for all entities.
     pub(super) entity: Option<String>,
-    /// Every type with its entity: several for the quota of a user with a client.
+    /// Every type with the name of its entity. Only the quota of a user with a client has two.
     pub(super) entities: Vec<(Kind, Option<String>)>,
 }
 
@@ -115,6 +115,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     given.action(&["describe", "alter"], "--describe, --alter")?;
     given.exclude("json", &["alter"])?;
     given.exclude("describe", &["add-config", "delete-config"])?;
+
     let wrong = |message: String| Stop::Throw(Exception::plain(message));
     let kinds = kinds(&given).map_err(wrong)?;
     let entities: Vec<_> = kinds.into_iter().zip(names(&given)?).collect();
@@ -128,7 +129,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     Ok(options)
 }
 
-/// The types of entities on the command line.
+/// Returns the entity types on the command line: first those of `--entity-type`, then those of the
+/// short options.
 fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
     let short: Vec<&str> = SHORT
         .iter()
@@ -136,17 +138,18 @@ fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
         .filter(|(option, _)| given.has(option))
         .map(|(_, kind)| kind.name())
         .collect();
-    let all = [given.values("entity-type"), short].concat();
-    let twice = duplicates(&all);
-    if !twice.is_empty() {
-        let twice = joined(twice);
-        return Err(format!("Duplicate entity type(s) specified: {twice}"));
+    let names = [given.values("entity-type"), short].concat();
+    let repeated = duplicates(&names);
+    if !repeated.is_empty() {
+        let repeated = joined(repeated);
+        return Err(format!("Duplicate entity type(s) specified: {repeated}"));
     }
     if !given.has("bootstrap-server") && !given.has("bootstrap-controller") {
         let why = "Give --bootstrap-server or --bootstrap-controller.";
         return Err(why.to_owned());
     }
-    let kinds = all.into_iter().map(kind).collect::<Result<Vec<_>, _>>()?;
+
+    let kinds = names.into_iter().map(parse_kind).collect::<Result<Vec<_>, _>>()?;
     let has_quotas = |kind: &Kind| matches!(kind, Kind::Users | Kind::Clients);
     if kinds.len() > 1 && !kinds.iter().all(has_quotas) {
         return Err("Only 'users' and 'clients' entity types may be specified together".to_owned());
@@ -154,15 +157,15 @@ fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
     Ok(kinds)
 }
 
-fn kind(name: &str) -> Result<Kind, String> {
-    let known = KINDS.iter().find(|(known, _)| *known == name);
-    known.map(|(_, kind)| *kind).ok_or_else(|| {
+fn parse_kind(name: &str) -> Result<Kind, String> {
+    KINDS.iter().find(|(kind_name, _)| *kind_name == name).map(|(_, kind)| *kind).ok_or_else(|| {
         let names: Vec<_> = KINDS.iter().map(|(name, _)| *name).collect();
         format!("Invalid entity type {name}: the types are {}", names.join(", "))
     })
 }
 
-/// The name of the entity of each type, in the order of [`kinds`]. That of a default entity is empty.
+/// Returns the name of the entity of each type, in the order of [`kinds`]. The name of a default
+/// entity is empty.
 fn names(given: &Given) -> Result<Vec<Option<String>>, Exception> {
     let long = given.in_order(&["entity-name", "entity-default"]);
     let mut names: Vec<_> =
@@ -176,22 +179,24 @@ fn names(given: &Given) -> Result<Vec<Option<String>>, Exception> {
     Ok(names)
 }
 
+/// Checks that the entity's name suits its type, and that the action has the options it needs.
 fn check(options: &Options) -> Result<(), String> {
     let given = &options.given;
     let kind = options.kind;
     let name = options.entity.as_deref();
-    let numbered = matches!(kind, Kind::Brokers | Kind::BrokerLoggers);
-    if let Some(name) = name.filter(|name| numbered && !name.is_empty())
-        && name.parse::<i32>().is_err()
+    if let Some(name) = name
+        && !name.is_empty()
     {
-        let kinds = kind.name();
-        return Err(format!("{kinds} are named by a node's id, and {name} is not a number"));
+        let is_node = matches!(kind, Kind::Brokers | Kind::BrokerLoggers);
+        if is_node && name.parse::<i32>().is_err() {
+            let kinds = kind.name();
+            return Err(format!("{kinds} are named by a node's id, and {name} is not a number"));
+        }
+        if kind == Kind::Ips && (name, 0).to_socket_addrs().is_err() {
+            return Err(format!("{name} is neither an IP address nor a known host"));
+        }
     }
-    if let Some(name) = name.filter(|name| kind == Kind::Ips && !name.is_empty())
-        && (name, 0).to_socket_addrs().is_err()
-    {
-        return Err(format!("{name} is neither an IP address nor a known host"));
-    }
+
     if given.has("describe") {
         let has_default = kind.resource_type().is_none() || kind == Kind::Brokers;
         if !has_default && given.has("entity-default") {
@@ -205,10 +210,12 @@ fn check(options: &Options) -> Result<(), String> {
             _ => Ok(()),
         };
     }
+
     match (kind, name) {
         (Kind::Users | Kind::Clients | Kind::Brokers | Kind::Ips, None) => {
             return Err("--alter needs --entity-name or --entity-default".to_owned());
         }
+        // Of the entities with settings, only brokers have a default.
         (kind, None | Some(""))
             if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
         {
@@ -216,7 +223,9 @@ fn check(options: &Options) -> Result<(), String> {
         }
         _ => {}
     }
-    let (add, file) = (given.has("add-config"), given.has("add-config-file"));
+
+    let add = given.has("add-config");
+    let file = given.has("add-config-file");
     if add && file {
         return Err("--add-config and --add-config-file exclude each other".to_owned());
     }
@@ -225,6 +234,7 @@ fn check(options: &Options) -> Result<(), String> {
             "--alter needs a change: --add-config, --add-config-file or --delete-config".to_owned()
         );
     }
+
     // Require one name per entity type: an extra name would be ignored, and only the first entity changed.
     let names = given.in_order(&["entity-name", "entity-default"]).count();
     if names == given.values("entity-type").len() {

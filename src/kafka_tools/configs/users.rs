@@ -30,6 +30,8 @@ const MATCH_ANY: i8 = 2;
 /// The default number of iterations for hashing a password.
 const ITERATIONS: i32 = 4096;
 
+/// Sets the keys `added` and removes the keys `deleted`, which are either quotas or SCRAM
+/// credentials.
 pub(super) async fn alter(
     cluster: &mut Cluster,
     options: &Options,
@@ -37,7 +39,7 @@ pub(super) async fn alter(
     deleted: &[String],
 ) -> Result<(), Exception> {
     check_keys(options, added, deleted)?;
-    let is_quota = |key: &str| keys::names(options.kind == Kind::Ips).any(|known| known == key);
+    let is_quota = |key: &str| keys::names(options.kind == Kind::Ips).any(|quota| quota == key);
     let names = || added.iter().map(|(name, _)| name).chain(deleted);
     if options.kind == Kind::Ips || names().any(|name| is_quota(name)) {
         return alter_quotas(cluster, options, added, deleted).await;
@@ -49,27 +51,29 @@ pub(super) async fn alter(
 /// Refuses keys that the entities cannot have, in Kafka's order.
 fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Result<(), Exception> {
     let wrong = |why: String| Err(Exception::plain(why));
-    let address = options.kind == Kind::Ips;
-    let is_quota = |key: &str| keys::names(address).any(|known| known == key);
+    let is_address = options.kind == Kind::Ips;
+    let is_quota = |key: &str| keys::names(is_address).any(|quota| quota == key);
     let is_scram = |key: &str| Mechanism::from_name(key).is_some();
-    let set: Vec<&str> = added.iter().map(|(name, _)| name.as_str()).collect();
-    let gone: Vec<&str> = deleted.iter().map(String::as_str).collect();
-    if address {
-        let all = set.iter().chain(&gone).copied();
-        let unknown: Vec<&str> = all.filter(|key| !is_quota(key)).collect();
-        return if unknown.is_empty() {
-            Ok(())
-        } else {
-            wrong(format!(
-                "An address takes only connection_creation_rate, not {}",
-                unknown.join(", ")
-            ))
-        };
+    let added: Vec<&str> = added.iter().map(|(name, _)| name.as_str()).collect();
+    let deleted: Vec<&str> = deleted.iter().map(String::as_str).collect();
+    let all_keys = || added.iter().chain(&deleted).copied();
+
+    if is_address {
+        let unknown: Vec<&str> = all_keys().filter(|key| !is_quota(key)).collect();
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        return wrong(format!(
+            "An address takes only connection_creation_rate, not {}",
+            unknown.join(", ")
+        ));
     }
+
+    // Only a user on its own can have credentials.
     let with_client = options.kind == Kind::Clients || options.entities.len() == 2;
     let (what, whose) =
         if with_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
-    for (names, done) in [(&set, "added"), (&gone, "deleted")] {
+    for (names, done) in [(&added, "added"), (&deleted, "deleted")] {
         let is_unknown = |key: &&&str| !is_quota(key) && (with_client || !is_scram(key));
         let unknown: Vec<&str> = names.iter().filter(is_unknown).copied().collect();
         if !unknown.is_empty() {
@@ -79,8 +83,8 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
             ));
         }
     }
-    let all = || set.iter().chain(&gone);
-    if with_client || !all().any(|key| is_scram(key)) {
+
+    if with_client || !all_keys().any(is_scram) {
         return Ok(());
     }
     if options.entities.iter().any(|(_, name)| name.as_deref() == Some("")) {
@@ -88,7 +92,7 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
             "A SCRAM credential belongs to one user, and cannot be a default.".to_owned(),
         );
     }
-    if all().any(|key| is_quota(key)) {
+    if all_keys().any(is_quota) {
         return wrong("Change quotas and SCRAM credentials in separate commands.".to_owned());
     }
     Ok(())
@@ -103,24 +107,26 @@ fn entity_type(kind: Kind) -> &'static str {
     }
 }
 
+/// Sets the quotas `added` and removes the quotas `deleted`, in one request.
 async fn alter_quotas(
     cluster: &mut Cluster,
     options: &Options,
     added: &Properties,
     deleted: &[String],
 ) -> Result<(), Exception> {
-    let known = quotas_of(cluster, options).await?;
-    let known = known.first().map_or(&[][..], |entry| &entry.values);
+    let current = fetch_quotas(cluster, options).await?;
+    let current = current.first().map_or(&[][..], |entry| &entry.values);
     // Deleting a key that is not set is an error, reported before anything changes.
     let unset: Vec<&str> = deleted
         .iter()
-        .filter(|key| !known.iter().any(|(known, _)| known == *key))
+        .filter(|key| !current.iter().any(|(name, _)| name == *key))
         .map(String::as_str)
         .collect();
     if !unset.is_empty() {
         let names = unset.join(",");
         return Err(Exception::plain(format!("Invalid config(s): {names}")));
     }
+
     let mut values = Vec::new();
     for (key, text) in added {
         let value = java::parse_double(text).ok_or_else(|| {
@@ -129,10 +135,14 @@ async fn alter_quotas(
         values.push((key.clone(), Some(value)));
     }
     values.extend(deleted.iter().map(|key| (key.clone(), None)));
-    let part = |(kind, name): &(Kind, Option<String>)| {
-        (entity_type(*kind).to_owned(), name.clone().filter(|name| !name.is_empty()))
-    };
-    let quota = Quota { entity: options.entities.iter().map(part).collect(), values };
+    let entity = options
+        .entities
+        .iter()
+        .map(|(kind, name)| {
+            (entity_type(*kind).to_owned(), name.clone().filter(|name| !name.is_empty()))
+        })
+        .collect();
+    let quota = Quota { entity, values };
     cluster.call(&quotas::alter_request([quota])).await.map(drop).map_err(Exception::from)
 }
 
@@ -145,14 +155,13 @@ async fn alter_credentials(
     let deleted: Vec<_> = deleted.iter().filter_map(|name| Mechanism::from_name(name)).collect();
     let set: Vec<_> = added
         .iter()
-        .filter_map(|(name, text)| Some(credential(Mechanism::from_name(name)?, text)))
+        .filter_map(|(name, text)| Some(parse_credential(Mechanism::from_name(name)?, text)))
         .collect::<Result<_, _>>()?;
     users::alter(cluster, user, &deleted, &set).await.map_err(Exception::from)
 }
 
-/// Parses `[iterations=N,]password=P`.
-fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32), Exception> {
-    let wrong = |why: String| Exception::plain(why);
+/// Parses `[iterations=N,]password=P` into the mechanism, the password and the iterations.
+fn parse_credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32), Exception> {
     let name = mechanism.name();
     let parsed = match text.strip_prefix("iterations=") {
         Some(rest) => rest.split_once(",password="),
@@ -165,10 +174,11 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32)
     else {
         let name = name.replace('-', "_");
         // The text is not repeated: it is most likely a password.
-        return Err(wrong(format!(
+        return Err(Exception::plain(format!(
             "Invalid credential property {name}: it takes [iterations=N,password=P]"
         )));
     };
+
     let iterations = match iterations {
         // Kafka's tool also treats an explicit -1 as the default.
         "-1" => ITERATIONS,
@@ -176,7 +186,9 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32)
     };
     let least = mechanism.min_iterations();
     if iterations < least {
-        return Err(wrong(format!("{name} needs at least {least} iterations, not {iterations}")));
+        return Err(Exception::plain(format!(
+            "{name} needs at least {least} iterations, not {iterations}"
+        )));
     }
     if password.is_empty() {
         let class = tool::exception_class(ErrorCode::UnacceptableCredential);
@@ -185,8 +197,8 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32)
     Ok((mechanism, password, iterations))
 }
 
-/// The quotas of exactly the entities of the options.
-async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota>, Exception> {
+/// Fetches the quotas of exactly the entities that the options name.
+async fn fetch_quotas(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota>, Exception> {
     let component = |(kind, name): &(Kind, Option<String>)| ComponentData {
         entity_type: entity_type(*kind).to_owned(),
         // An empty name is the default entity; no name matches every entity.
@@ -203,25 +215,26 @@ async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota
     quotas::describe(cluster, &request).await.map_err(Exception::from)
 }
 
+/// Prints the quotas of the entities, and for users also their SCRAM credentials.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let mut described = options.given.has("json").then(Vec::new);
-    for entry in quotas_of(cluster, options).await? {
+    for entry in fetch_quotas(cluster, options).await? {
         match &mut described {
-            Some(all) => all.push(entity_json(entry.entity, entry.values)),
-            None => say(&line(entry)),
+            Some(entries) => entries.push(entity_json(entry.entity, entry.values)),
+            None => say(&format_quota(entry)),
         }
     }
     let with_users = options.kind == Kind::Users && options.entities.len() == 1;
     if with_users && options.entity.as_deref() != Some("") {
         describe_credentials(cluster, options.entity.as_deref(), described.as_mut()).await?;
     }
-    if let Some(all) = described {
-        tool::say_json(all);
+    if let Some(entries) = described {
+        tool::say_json(entries);
     }
     Ok(())
 }
 
-/// Quotas or credentials, in the form that settings have.
+/// Formats quotas or credentials as JSON, in the same form as settings.
 fn entity_json(
     entity: impl IntoIterator<Item = (String, Option<String>)>,
     values: impl IntoIterator<Item = (String, impl ToString)>,
@@ -232,16 +245,17 @@ fn entity_json(
     json!({"entity": entity, "configs": Value::from_iter(configs)})
 }
 
-fn line(entry: Quota) -> String {
+fn format_quota(entry: Quota) -> String {
     let kinds = [(keys::USER, "user-principal"), (keys::CLIENT_ID, "client-id"), (keys::IP, "ip")];
     let parts = kinds.iter().filter_map(|(kind, called)| {
-        let (_, name) = entry.entity.iter().find(|(found, _)| found == kind)?;
+        let (_, name) = entry.entity.iter().find(|(entity_type, _)| entity_type == kind)?;
         Some(match name {
             Some(name) => format!("{called} '{name}'"),
             None => format!("the default {called}"),
         })
     });
     let entity = parts.collect::<Vec<_>>().join(", ");
+
     let mut values = entry.values;
     let expected = values.len();
     hash_order::sort_by_text(&mut values, expected, |(key, _)| key);
@@ -249,7 +263,8 @@ fn line(entry: Quota) -> String {
     format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
 }
 
-/// Prints the credentials, or adds them to `described`.
+/// Prints the SCRAM credentials of `user`, or of all users. With `--json` they are added to
+/// `described` instead.
 async fn describe_credentials(
     cluster: &mut Cluster,
     user: Option<&str>,
@@ -258,6 +273,7 @@ async fn describe_credentials(
     let named = |name: &str| UserName { name: name.to_owned(), ..Default::default() };
     let users = user.into_iter().map(named).collect();
     let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
+
     for result in cluster.call(&request).await.map_err(Exception::from)?.results {
         let user = &result.user;
         match ClientError::check(result.error_code, result.error_message.clone()) {
@@ -274,12 +290,13 @@ async fn describe_credentials(
                 continue;
             }
         }
+
         let shown = result.credential_infos.iter().map(|info| {
             let name = Mechanism::from_id(info.mechanism).map_or("UNKNOWN", Mechanism::name);
             (name.to_owned(), format!("iterations={}", info.iterations))
         });
-        if let Some(all) = &mut described {
-            all.push(entity_json([(keys::USER.to_owned(), Some(user.clone()))], shown));
+        if let Some(entries) = &mut described {
+            entries.push(entity_json([(keys::USER.to_owned(), Some(user.clone()))], shown));
             continue;
         }
         let shown =
@@ -295,7 +312,7 @@ mod tests {
 
     #[test]
     fn credentials_are_read_as_kafka_reads_them() {
-        let read = |text: &str| match credential(Mechanism::Sha256, text) {
+        let read = |text: &str| match parse_credential(Mechanism::Sha256, text) {
             Ok((_, _, iterations)) => iterations.to_string(),
             Err(thrown) => thrown.message,
         };

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use vltava_protocol::wire::records::Record;
 use vltava_protocol::wire::stored::readable::{group, share, transaction};
 
-/// Appends to `out` what the formatter `class` prints of a record; nothing where the record is not of its kind.
+/// Appends to `out` what the formatter `class` prints for a record. Appends nothing if the record
+/// is of a type that this formatter does not show.
 pub(super) fn format(class: &str, record: &Record<'_>, out: &mut Vec<u8>) {
     let Some(key) = record.key.map(Bytes::copy_from_slice) else { return };
     let value = record.value.map(Bytes::copy_from_slice);

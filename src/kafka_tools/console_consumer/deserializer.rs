@@ -30,7 +30,7 @@ impl Deserializer {
     /// The deserializer whose class the property `name` gives. An unknown class is logged and ignored, as in Kafka.
     pub(super) fn new(properties: &Properties, name: &str) -> Self {
         let Some(class) = property(properties, name).map(str::trim) else { return Self::None };
-        Self::of_class(class).unwrap_or_else(|| {
+        Self::from_class(class).unwrap_or_else(|| {
             Exception::plain(format!(
                 "There is no deserializer {class}, so the bytes are printed."
             ))
@@ -39,7 +39,7 @@ impl Deserializer {
         })
     }
 
-    fn of_class(class: &str) -> Option<Self> {
+    fn from_class(class: &str) -> Option<Self> {
         if super::schemas::is_deserializer(class) {
             return Some(Self::None);
         }
@@ -60,7 +60,7 @@ impl Deserializer {
         })
     }
 
-    /// Appends to `out` the text of `bytes`. The error is Kafka's.
+    /// Appends the text of `bytes` to `out`. Fails with the same error as Kafka's deserializer.
     pub(super) fn print(self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Exception> {
         let text = match self {
             Self::None => {
@@ -96,9 +96,11 @@ impl Deserializer {
     }
 }
 
+/// Converts `bytes` to an array. `class` names the deserializer in the error for a wrong size.
 fn sized<const N: usize>(bytes: &[u8], class: &str) -> Result<[u8; N], Exception> {
-    let why = || serialization(format!("Size of data received by {class} is not {N}"));
-    bytes.try_into().map_err(|_| why())
+    bytes
+        .try_into()
+        .map_err(|_| serialization(format!("Size of data received by {class} is not {N}")))
 }
 
 /// A float as Java prints it.
@@ -108,21 +110,26 @@ fn java_float(number: f32) -> String {
 }
 
 fn escaped(bytes: &[u8]) -> String {
-    let letter = |byte: &u8| match byte {
-        b'\\' => "\\x5C".to_owned(),
-        b' '..=b'~' => char::from(*byte).to_string(),
-        other => format!("\\x{other:02X}"),
-    };
-    bytes.iter().map(letter).collect()
+    bytes
+        .iter()
+        .map(|byte| match byte {
+            b'\\' => "\\x5C".to_owned(),
+            b' '..=b'~' => char::from(*byte).to_string(),
+            other => format!("\\x{other:02X}"),
+        })
+        .collect()
 }
 
-/// A UUID in its usual form. Java pads parts that are too short and truncates those that are too long.
+/// Brings a UUID into its usual form. Like Java, it pads groups that are too short and truncates
+/// groups that are too long.
 fn uuid(text: &str) -> Result<String, Exception> {
-    let part = |part: &str| {
-        let is_hex = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_hex.then(|| u64::from_str_radix(part, 16).ok()).flatten()
-    };
-    let parts: Option<Vec<u64>> = text.split('-').map(part).collect();
+    let parts: Option<Vec<u64>> = text
+        .split('-')
+        .map(|part| {
+            let is_hex = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+            if is_hex { u64::from_str_radix(part, 16).ok() } else { None }
+        })
+        .collect();
     match parts.as_deref() {
         Some(&[a, b, c, d, e]) if text.len() <= 36 => Ok(format!(
             "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",

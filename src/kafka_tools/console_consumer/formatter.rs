@@ -40,8 +40,10 @@ const CLASSES: [&str; 8] = [
 
 /// Formats records as the chosen formatter class does.
 pub(super) struct Formatter {
+    /// The name of the formatter class, without its package.
     class: String,
     is_json: bool,
+    // Which parts of a record are printed.
     timestamp: bool,
     key: bool,
     value: bool,
@@ -50,6 +52,7 @@ pub(super) struct Formatter {
     delivery: bool,
     epoch: bool,
     headers: bool,
+    /// The separator between any two parts, despite its name in Kafka.
     key_separator: Vec<u8>,
     line_separator: Vec<u8>,
     headers_separator: Vec<u8>,
@@ -63,6 +66,7 @@ pub(super) struct Formatter {
 }
 
 impl Formatter {
+    /// Creates a formatter from the `print.…`, separator and deserializer properties.
     pub(super) fn new(class: &str, properties: &Properties) -> Self {
         let flag = |name, default| property(properties, name).map_or(default, is_true);
         let text =
@@ -90,8 +94,8 @@ impl Formatter {
         }
     }
 
-    /// A formatter that also decodes by schemas if the class or a deserializer asks for that. JSON is decoded
-    /// whenever a registry is known.
+    /// Creates a formatter that also decodes by schemas, if the class or a deserializer asks for
+    /// that. With `is_json`, records are decoded whenever a registry is known.
     pub(super) fn with_schemas(
         class: &str,
         properties: &Properties,
@@ -101,12 +105,13 @@ impl Formatter {
         let plain =
             Self::new(if has_schemas { "DefaultMessageFormatter" } else { class }, properties);
         let has_schemas = has_schemas || (is_json && registry::is_named(properties));
-        let printed = [plain.key || is_json, plain.value || is_json];
-        let decoding = Decoding::new(has_schemas, printed, properties)?;
+        let prints_key = plain.key || is_json;
+        let prints_value = plain.value || is_json;
+        let decoding = Decoding::new(has_schemas, prints_key, prints_value, properties)?;
         Ok(Self { is_json, decoding, ..plain })
     }
 
-    /// A formatter that wants only the records of a search.
+    /// Restricts the formatter to the records that match `search`.
     pub(super) fn searching(self, search: Option<Search>) -> Self {
         Self { search, ..self }
     }
@@ -116,18 +121,20 @@ impl Formatter {
         self.search.as_ref()?.key.as_deref()
     }
 
+    /// Whether the message matches the search, if there is one.
     pub(super) fn wants(&self, message: &Message<'_>) -> bool {
         self.search.as_ref().is_none_or(|search| search.wants(message))
     }
 
-    /// Fetches the schemas that the first `max` of these records need, up to the first missing one unless such records
-    /// are skipped.
+    /// Fetches the schemas that the first `max` of `records` need. Stops at the first missing
+    /// schema, unless `skips` says that such records are skipped.
     pub(super) async fn prepare(
         &self,
         records: &impl Source,
         max: u64,
         skips: bool,
     ) -> Result<(), Exception> {
+        // With a search, the first `max` matches may be anywhere among the records.
         let max = if self.search.is_some() { u64::MAX } else { max };
         if let Some(decoding) = self.search.as_ref().and_then(|search| search.decoding.as_ref()) {
             decoding.prepare(records, max, true, true).await?;
@@ -138,7 +145,7 @@ impl Formatter {
         }
     }
 
-    /// Whether there is a formatter of that name, its package left out.
+    /// Whether `class`, given without its package, is a supported formatter.
     pub(super) fn is_known(class: &str) -> bool {
         CLASSES.contains(&class) || format_of(class, "MessageFormatter").is_some()
     }
@@ -158,6 +165,7 @@ impl Formatter {
                 return Ok(());
             }
         }
+
         let start = out.len();
         let outcome = self.print_parts(message, out);
         if outcome.is_err() {
@@ -166,6 +174,7 @@ impl Formatter {
         outcome
     }
 
+    /// Appends the selected parts of a record, each followed by the separator, and ends the line.
     fn print_parts(&self, message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), Exception> {
         let start = out.len();
         let record = &message.record;
@@ -197,6 +206,7 @@ impl Formatter {
             out.extend_from_slice(b"Epoch:NOT_PRESENT");
             self.end_part(out);
         }
+
         if self.headers {
             self.print_headers(record, out)?;
             self.end_part(out);
@@ -209,6 +219,7 @@ impl Formatter {
             self.print_part(message, Part::Value, out)?;
             self.end_part(out);
         }
+
         if out.len() > start {
             // The line separator replaces the separator after the last part.
             out.truncate(out.len() - self.key_separator.len());
@@ -221,6 +232,7 @@ impl Formatter {
         out.extend_from_slice(&self.key_separator);
     }
 
+    /// Appends the key or the value: decoded by its schema if it has one, else deserialised.
     fn print_part(
         &self,
         message: &Message<'_>,

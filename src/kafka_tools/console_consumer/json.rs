@@ -9,28 +9,14 @@ use super::schemas::Decoding;
 use vltava_schemas::catalog::{Part, id_text};
 use vltava_schemas::framing::SchemaId;
 
-/// The line of a record, with its end.
+/// Formats a record as a line of JSON, including the line break.
 pub(super) fn line(message: &Message<'_>, decoding: Option<&Decoding>) -> String {
     let Message { topic, partition, record, .. } = message;
-    let by_schema = |part: Part, bytes: Option<&[u8]>| {
-        let name = part.name();
-        let bytes = bytes?;
-        let (decoded, is_first) = decoding?.read(message, part)?;
-        let id = match decoded.id {
-            SchemaId::Id(id) => Value::from(id),
-            guid @ SchemaId::Guid(_) => id_text(guid).into(),
-        };
-        let inner =
-            if is_first { String::new() } else { format!(",\"{name}_other_message\":true") };
-        // The bytes stay beside the JSON, which lacks unknown fields and the writer's spelling.
-        Some(format!(
-            "\"{name}\":{},\"{name}_schema_id\":{id}{inner},{}",
-            decoded.value,
-            binary(name, bytes)
-        ))
-    };
-    let [key, value] = [(Part::Key, record.key), (Part::Value, record.value)]
-        .map(|(part, bytes)| by_schema(part, bytes).unwrap_or_else(|| field(part.name(), bytes)));
+    let [key, value] =
+        [(Part::Key, record.key), (Part::Value, record.value)].map(|(part, bytes)| {
+            decoded_fields(message, part, bytes, decoding)
+                .unwrap_or_else(|| field(part.name(), bytes))
+        });
     let headers = record.headers.map(|header| {
         format!("{{{},{}}}", field("key", Some(header.key)), field("value", header.value))
     });
@@ -43,7 +29,32 @@ pub(super) fn line(message: &Message<'_>, decoding: Option<&Decoding>) -> String
     )
 }
 
-/// The field `name` for text or null, and `name_base64` for other bytes.
+/// Formats the fields for a key or value that has a schema: its content as JSON, the id of the
+/// schema, and its bytes. Returns `None` if it is null or cannot be decoded.
+fn decoded_fields(
+    message: &Message<'_>,
+    part: Part,
+    bytes: Option<&[u8]>,
+    decoding: Option<&Decoding>,
+) -> Option<String> {
+    let name = part.name();
+    let bytes = bytes?;
+    let (decoded, is_first) = decoding?.read(message, part)?;
+    let id = match decoded.id {
+        SchemaId::Id(id) => Value::from(id),
+        guid @ SchemaId::Guid(_) => id_text(guid).into(),
+    };
+    let inner = if is_first { String::new() } else { format!(",\"{name}_other_message\":true") };
+
+    // The bytes stay beside the JSON, which lacks unknown fields and the writer's spelling.
+    Some(format!(
+        "\"{name}\":{},\"{name}_schema_id\":{id}{inner},{}",
+        decoded.value,
+        binary(name, bytes)
+    ))
+}
+
+/// Formats the field `name` for text or null, and the field `name_base64` for other bytes.
 fn field(name: &str, bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return format!("\"{name}\":null") };
     let is_binary = |letter: char| letter.is_control() && !matches!(letter, '\t' | '\n' | '\r');

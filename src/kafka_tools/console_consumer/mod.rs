@@ -30,7 +30,7 @@ use vltava_tools::{complain, tool};
 use window::Window;
 
 const USAGE: Usage = Usage::new(&CONSOLE_CONSUMER);
-/// Kafka's tool ends with 0 after this line, so scripts look for it.
+/// Kafka's tool exits with 0 after this line, so scripts look for the line to detect a failure.
 const TERMINATING: &str = "ERROR Error processing message, terminating consumer process:\n";
 
 /// The time limit of the last write after the user has interrupted the tool.
@@ -50,16 +50,19 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(started) => started,
         Err(stop) => return tool::stopped(stop, &USAGE),
     };
+
     let (count, code) = tool::run(async {
-        let key = formatter.key().filter(|_| options.trusts_partitioner);
+        let key = if options.trusts_partitioner { formatter.key() } else { None };
         match consume(&options, &formatter, key).await {
-            // Other clients choose partitions in other ways, and the topic may have had fewer.
+            // The key's partition has no match, so search all partitions. Other clients choose
+            // partitions in other ways, and the topic may have had fewer partitions.
             (0, 0) if key.is_some() => consume(&options, &formatter, None).await,
             outcome => outcome,
         }
     });
+
     complain(&format!("Processed a total of {count} messages\n"));
-    if options.tells_end {
+    if options.prints_shutdown {
         vltava_tools::say("shutdown_complete\n");
     }
     code
@@ -76,7 +79,8 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
     run(&[&[formatter], args].concat())
 }
 
-/// Prints the records; with a `key`, those of its partition.
+/// Prints the records. With a `key`, only the partition of that key is read. Returns the number of
+/// printed records and the exit code.
 async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
@@ -88,6 +92,7 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
         Ok(opened) => opened,
         Err(thrown) => return (0, thrown.report()),
     };
+
     let poll = async |consumer: &mut Consumer, end| {
         let polled = window.poll(consumer, end).await;
         // Discard the rebalance events, which this tool does not show, so that their queue does not grow.
@@ -95,12 +100,13 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
         polled
     };
     let print = async |consumer: &mut Consumer, chunk: &Chunk, count: &mut u64| {
-        print(consumer, (chunk, &window), formatter, (max - *count, options.skips_errors), count)
+        print_chunk(consumer, chunk, &window, formatter, max - *count, options.skips_errors, count)
             .await
     };
     let is_done = |consumer: &mut Consumer| window.is_done(consumer);
-    let (count, mut code) = print_all(&mut consumer, (max, timeout, is_done), poll, print).await;
-    // A script that asks for a range must learn that it lacks a part.
+    let (count, mut code) = print_all(&mut consumer, max, timeout, is_done, poll, print).await;
+
+    // A script that asks for a range must learn that a part of the range is missing.
     if code == 0 && count < max && window.ends.is_some() && !window.is_done(&mut consumer) {
         code = 1;
     }
@@ -108,11 +114,14 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     (count, code)
 }
 
-/// Prints records until there are `max`, none comes in time, all are done, or the user interrupts the tool. Returns
-/// their number and the exit code.
+/// Calls `poll` and `print` in turn, until `max` records are printed, no record comes within
+/// `timeout`, `is_done` holds, or the user interrupts the tool. `print` adds to the count that it
+/// is given. Returns the number of printed records and the exit code.
 async fn print_all<C, R>(
     consumer: &mut C,
-    (max, timeout, is_done): (u64, Option<Duration>, impl Fn(&mut C) -> bool),
+    max: u64,
+    timeout: Option<Duration>,
+    is_done: impl Fn(&mut C) -> bool,
     poll: impl AsyncFn(&mut C, Option<Instant>) -> Result<Option<R>, Exception>,
     print: impl AsyncFn(&mut C, &R, &mut u64) -> Result<(), End>,
 ) -> (u64, i32) {
@@ -120,10 +129,11 @@ async fn print_all<C, R>(
     let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     let mut end = timeout.map(|timeout| Instant::now() + timeout);
+
     while count < max && !is_done(consumer) {
         let polled = tokio::select! {
             polled = poll(consumer, end) => polled,
-            () = over(end) => Ok(None),
+            () = wait_until(end) => Ok(None),
             signal = &mut interrupt => {
                 code = signal;
                 break;
@@ -142,6 +152,7 @@ async fn print_all<C, R>(
                 break;
             }
         };
+
         let mut printing = Box::pin(print(consumer, &records, &mut count));
         let printed = tokio::select! {
             printed = &mut printing => printed,
@@ -158,6 +169,7 @@ async fn print_all<C, R>(
             code = end.report();
             break;
         }
+
         // The timeout starts again for each wait.
         end = timeout.map(|timeout| Instant::now() + timeout);
     }
@@ -203,24 +215,29 @@ impl From<Failure> for End {
     }
 }
 
-/// Logs a record's deserialisation error and the action taken (`doing`). Always returns true, to continue.
-fn go_on_after(thrown: &Exception, doing: &str) -> bool {
+/// Logs that a record cannot be deserialised, and the action taken (`doing`). Always returns true,
+/// which tells the caller to continue.
+fn log_and_continue(thrown: &Exception, doing: &str) -> bool {
     complain(&format!("Error processing message, {doing} this message: {thrown}\n"));
     true
 }
 
-/// Prints at most `max` records of a chunk while its partition stays assigned, and marks them as consumed.
-async fn print(
+/// Prints at most `max` records of a chunk while its partition stays assigned, marks them as
+/// consumed, and adds their number to `count`. `skips` skips records that cannot be deserialised.
+async fn print_chunk(
     consumer: &mut Consumer,
-    (chunk, window): (&Chunk, &Window),
+    chunk: &Chunk,
+    window: &Window,
     formatter: &Formatter,
-    (max, skips): (u64, bool),
+    max: u64,
+    skips: bool,
     count: &mut u64,
 ) -> Result<(), End> {
     let part = window.part_of(chunk);
     let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips));
     prepared.await.map_err(End::Record)?;
-    let skip = |thrown: &Exception| skips && go_on_after(thrown, "skipping");
+
+    let skip = |thrown: &Exception| skips && log_and_continue(thrown, "skipping");
     let (pieces, outcome) = pieces::cut(&part, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;
@@ -239,8 +256,8 @@ async fn print(
     Ok(outcome?)
 }
 
-/// Waits until `end`, or for ever without one.
-async fn over(end: Option<Instant>) {
+/// Waits until `end`, or for ever if it is `None`.
+async fn wait_until(end: Option<Instant>) {
     match end {
         Some(end) => tokio::time::sleep_until(end.into()).await,
         None => std::future::pending().await,

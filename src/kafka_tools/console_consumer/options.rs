@@ -19,13 +19,15 @@ pub(super) struct Options {
     pub(super) consumer: Settings,
     pub(super) max_messages: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
+    /// The name of the formatter class, without its package.
     pub(super) formatter: String,
     /// Whether a record that cannot be deserialised is skipped.
     pub(super) skips_errors: bool,
+    /// The formatter's properties.
     pub(super) formatting: Properties,
     pub(super) is_json: bool,
     /// Whether to print the line that Kafka's system tests expect at the end.
-    pub(super) tells_end: bool,
+    pub(super) prints_shutdown: bool,
     pub(super) range: Option<Range>,
     pub(super) search: Option<Search>,
     /// Whether a search for a key begins with the partition that Java's producers choose for it.
@@ -37,6 +39,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let given = usage.parse(args)?;
     given.require(&["bootstrap-server"])?;
     check(&given)?;
+
     let partition: Option<PartitionId> = given.number("partition")?;
     let start = start(&given)?;
     let mut consumer = tool::properties_given(
@@ -51,11 +54,14 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         (Some(topic), None) => Subject::Topic(topic),
         (None, _) => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
-    let named = group(&given, &consumer, "consumer.config")?;
-    let range = Range::of(&given, named.is_some())?;
+
+    let named_group = group(&given, &consumer, "consumer.config")?;
+    let range = Range::parse(&given, named_group.is_some())?;
     let from_beginning =
         from_beginning || (range.is_some() && property(&consumer, "auto.offset.reset").is_none());
-    let has_no_group = named.is_none() && range.is_some();
+    let has_no_group = named_group.is_none() && range.is_some();
+
+    // The options are appended to the properties, and so override them.
     let missing = |name: &str| property(&consumer, name).is_none();
     let has_no_id = missing("client.id");
     let commits_by_default = missing("enable.auto.commit");
@@ -70,7 +76,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     if from_beginning {
         set("auto.offset.reset", "earliest");
     }
-    match named {
+    match named_group {
         Some(group) => set("group.id", &group),
         None => {
             // The tool gets a generated group, whose offsets are never needed again.
@@ -80,6 +86,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
             }
         }
     }
+
     let formatting = formatting(&given, &consumer)?;
     let mut settings = Settings::new(subject, &consumer)?;
     if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
@@ -92,13 +99,13 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         timeout_ms: not_negative(given.number("timeout-ms")?),
         formatter: formatter(&given)?,
         skips_errors: given.has("skip-message-on-error"),
-        search: Search::of(&given, &formatting)?,
+        search: Search::parse(&given, &formatting)?,
         trusts_partitioner: !["all-partitions", "partition", "include", "follow"]
             .iter()
-            .any(|it| given.has(it)),
+            .any(|option| given.has(option)),
         formatting,
         is_json: given.has("json"),
-        tells_end: given.has("enable-systest-events"),
+        prints_shutdown: given.has("enable-systest-events"),
         range,
     })
 }
@@ -117,10 +124,10 @@ fn check(given: &Given) -> Result<(), Stop> {
     if given.has("offset") && !given.has("partition") {
         return Err(Stop::Usage("--offset needs --partition.".to_owned()));
     }
-    for (one, other) in [("from-beginning", "offset"), ("group", "partition")] {
-        if given.has(one) && given.has(other) {
+    for (first, other) in [("from-beginning", "offset"), ("group", "partition")] {
+        if given.has(first) && given.has(other) {
             return Err(Stop::Usage(format!(
-                "Options {one} and {other} cannot be specified together."
+                "Options {first} and {other} cannot be specified together."
             )));
         }
     }
@@ -131,11 +138,15 @@ fn check(given: &Given) -> Result<(), Stop> {
     ])
 }
 
+/// Returns where a single partition is read from. Without `--offset`, that is its beginning if
+/// another option implies reading past records, and otherwise its end.
 fn start(given: &Given) -> Result<Start, Stop> {
     let Some(text) = given.value("offset")? else {
-        let mut whole = ["from-beginning", "until", "exit-at-end"].iter().chain(&search::OPTIONS);
-        let is_whole = whole.any(|one| given.has(one));
-        let time = if is_whole { EARLIEST } else { LATEST };
+        let reads_history = ["from-beginning", "until", "exit-at-end"]
+            .iter()
+            .chain(&search::OPTIONS)
+            .any(|option| given.has(option));
+        let time = if reads_history { EARLIEST } else { LATEST };
         return Ok(Start::Time(time));
     };
     match text.to_ascii_lowercase().as_str() {
@@ -150,6 +161,7 @@ fn start(given: &Given) -> Result<Start, Stop> {
     }
 }
 
+/// Whether `--from-beginning` is given. Fails if it contradicts `auto.offset.reset`.
 fn from_beginning(given: &Given, consumer: &Properties) -> Result<bool, Stop> {
     match property(consumer, "auto.offset.reset").map(str::trim) {
         Some(set) if given.has("from-beginning") && set != "earliest" => {
@@ -193,7 +205,8 @@ pub(super) fn formatter(given: &Given) -> Result<String, Stop> {
     }
 }
 
-/// The formatter's properties, with the registry of the brokers that `client` names.
+/// Returns the formatter's properties. Settings for the schema registry are completed from the
+/// brokers that the `client` properties name.
 pub(super) fn formatting(given: &Given, client: &Properties) -> Result<Properties, Exception> {
     let options = ["formatter-property", "property"];
     let mut properties = tool::properties_given(given, &["formatter-config"], &options)?;
@@ -202,8 +215,9 @@ pub(super) fn formatting(given: &Given, client: &Properties) -> Result<Propertie
             properties.push((format!("{part}.deserializer"), class.to_owned()));
         }
     }
+
     let format =
-        given.value("formatter")?.and_then(|it| registry::format_of(it, "MessageFormatter"));
+        given.value("formatter")?.and_then(|class| registry::format_of(class, "MessageFormatter"));
     let decodes = properties.iter().any(|(key, class)| {
         key.ends_with(".deserializer") && super::schemas::is_deserializer(class)
     });

@@ -33,11 +33,11 @@ pub(super) trait Source {
     /// The partition of the records.
     fn place(&self) -> &TopicPartition;
 
-    /// Calls `see` with each record, its batch header and, in a share group, its delivery count, until `see` breaks.
-    /// Returns the offset after the last record that `see` accepted.
-    fn each(
+    /// Calls `visit` with each record, its batch header and, in a share group, its delivery count,
+    /// until `visit` breaks. Returns the offset after the last record that `visit` accepted.
+    fn for_each_record(
         &self,
-        see: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
+        visit: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError>;
 }
 
@@ -46,11 +46,11 @@ impl Source for Chunk {
         &self.place
     }
 
-    fn each(
+    fn for_each_record(
         &self,
-        mut see: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
-        self.records(|header, record| see(header, record, None))
+        self.records(|header, record| visit(header, record, None))
     }
 }
 
@@ -59,11 +59,11 @@ impl Source for Acquired {
         &self.place
     }
 
-    fn each(
+    fn for_each_record(
         &self,
-        mut see: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
-        self.records(|header, record, deliveries| see(header, record, Some(deliveries)))
+        self.records(|header, record, deliveries| visit(header, record, Some(deliveries)))
     }
 }
 
@@ -76,8 +76,9 @@ pub(super) enum Failure {
     Record(Exception),
 }
 
-/// Cuts at most `max` records of a chunk into pieces; after an error, only the pieces before it. `skip` gets the error
-/// of a record that cannot be deserialised, and returns whether to continue.
+/// Formats at most `max` records of a chunk, and cuts the text into pieces of growing size. After
+/// an error, only the pieces before it are returned. `skip` gets the error of a record that cannot
+/// be deserialised, and returns whether to continue.
 pub(super) fn cut(
     chunk: &impl Source,
     formatter: &Formatter,
@@ -88,8 +89,8 @@ pub(super) fn cut(
     let mut piece = Piece::default();
     let mut count = 0;
     let mut failed = None;
-    let mut enough = 1;
-    let outcome = chunk.each(|header, record, deliveries| {
+    let mut piece_bytes = 1;
+    let outcome = chunk.for_each_record(|header, record, deliveries| {
         let topic = chunk.place().topic.as_str();
         let partition = chunk.place().partition;
         let timestamp_type = header.timestamp_type();
@@ -97,6 +98,7 @@ pub(super) fn cut(
         if !formatter.wants(&message) {
             return ControlFlow::Continue(());
         }
+
         if let Err(thrown) = formatter.format(&message, &mut piece.text) {
             if !skip(&thrown) {
                 failed = Some(thrown);
@@ -104,15 +106,17 @@ pub(super) fn cut(
             }
             piece.skipped.push(record.offset);
         }
+
         piece.records.push(record.offset);
         piece.next = record.offset + 1;
-        if piece.text.len() >= enough {
+        if piece.text.len() >= piece_bytes {
             pieces.push(std::mem::take(&mut piece));
-            enough = (enough * GROWTH).min(PIECE_BYTES_MAX);
+            piece_bytes = (piece_bytes * GROWTH).min(PIECE_BYTES_MAX);
         }
         count += 1;
         if count < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
+
     let outcome = match (outcome, failed) {
         (_, Some(thrown)) => Err(Failure::Record(thrown)),
         (Err(error), None) => Err(Failure::Chunk(error)),

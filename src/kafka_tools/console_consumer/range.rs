@@ -34,16 +34,21 @@ type Tail = VecDeque<(Millis, Offset)>;
 /// The records that the command line asks for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Range {
+    /// How many of the newest records to print, over all partitions.
     last: Option<usize>,
+    /// The earliest timestamp, inclusive.
     since: Option<Millis>,
+    /// The latest timestamp, exclusive.
     until: Option<Millis>,
+    /// Whether to stop at the end offsets that the partitions had at the start.
     exits_at_end: bool,
+    /// Whether to go on with new records after the range.
     follows: bool,
 }
 
 impl Range {
-    /// None without any of the options.
-    pub(super) fn of(given: &Given, has_group: bool) -> Result<Option<Self>, Stop> {
+    /// Reads the range from the command line. Returns `None` if no option asks for a range.
+    pub(super) fn parse(given: &Given, has_group: bool) -> Result<Option<Self>, Stop> {
         given.exclude("last", &["since", "until", "offset", "from-beginning"])?;
         given.exclude("since", &["offset", "from-beginning"])?;
         given.exclude("follow", &["exit-at-end"])?;
@@ -51,6 +56,7 @@ impl Range {
         if given.has("follow") && !given.has("last") && !searches {
             return Err(Stop::Usage("--follow needs --last, or a search.".to_owned()));
         }
+
         match ["last", "since", "until"]
             .into_iter()
             .chain(super::search::OPTIONS)
@@ -62,6 +68,7 @@ impl Range {
             None if !given.has("exit-at-end") => return Ok(None),
             _ => {}
         }
+
         let wrong = |name: &str, takes: &str, text: &str| {
             Stop::Usage(format!("--{name} takes {takes}, not '{text}'."))
         };
@@ -87,8 +94,8 @@ impl Range {
         }))
     }
 
-    /// A consumer at the start of the range, and the window that ends it. With a `key`, it reads only the partition
-    /// that Java's producers choose for that.
+    /// Returns a consumer at the start of the range, and the window that ends the range. With a
+    /// `key`, the consumer reads only the partition that Java's producers choose for that key.
     pub(super) async fn open(
         self,
         mut settings: Settings,
@@ -97,17 +104,19 @@ impl Range {
         let mut cluster = settings.cluster();
         let mut places = partitions(&mut cluster, &settings).await?;
         if let Some((key, count @ 2..)) = key.zip(u32::try_from(places.len()).ok()) {
-            let own = vltava_client::partitioner::partition_of(key.as_bytes(), count);
-            places.retain(|place| u32::try_from(place.partition) == Ok(own));
+            let partition = vltava_client::partitioner::partition_of(key.as_bytes(), count);
+            places.retain(|place| u32::try_from(place.partition) == Ok(partition));
             vltava_tools::complain(&format!(
-                "Searching partition {own}, where Java's producers put this key, and the others only if it has none. \
+                "Searching partition {partition}, where Java's producers put this key, and the others only if it has none. \
                  --all-partitions searches all.\n"
             ));
         }
+
         let isolation = i8::from(settings.committed_only);
-        let mut at = async |time| offsets_at(&mut cluster, &places, time, isolation).await;
-        let firsts = at(EARLIEST).await?;
-        let ends = at(LATEST).await?;
+        let mut list_offsets =
+            async |time| offsets_at(&mut cluster, &places, time, isolation).await;
+        let firsts = list_offsets(EARLIEST).await?;
+        let ends = list_offsets(LATEST).await?;
         let is_bounded = self.exits_at_end || self.until.is_some() || self.last.is_some();
         let window = Window {
             since: self.since,
@@ -117,46 +126,54 @@ impl Range {
             is_in_group: settings.group.is_some() && settings.auto_commit,
         };
         if window.is_in_group {
+            // The group's committed offsets decide where to start.
             return Ok((Consumer::new(settings), window));
         }
+
         let mut starts = match (self.since, &settings.subject) {
-            (Some(since), _) => at(since).await?,
-            (None, Subject::Partition(_, _, Start::Time(time))) => at(*time).await?,
+            (Some(since), _) => list_offsets(since).await?,
+            (None, Subject::Partition(_, _, Start::Time(time))) => list_offsets(*time).await?,
             (None, Subject::Partition(_, _, Start::At(offset))) => {
                 places.iter().map(|place| (place.clone(), *offset)).collect_map()
             }
             (None, _) => match settings.reset {
                 Some(Reset::Latest) => ends.clone(),
-                Some(Reset::Younger(age)) => at((Clock::System.now() - age).max(0)).await?,
+                Some(Reset::Younger(age)) => {
+                    list_offsets((Clock::System.now() - age).max(0)).await?
+                }
                 _ => firsts.clone(),
             },
         };
         // A group that commits nothing need not be joined.
         if let Some(group) = settings.group.take() {
             let committed = offsets::committed(&mut cluster, &group, Some(&places)).await?;
-            starts.extend(committed.into_iter().map(|(place, found)| (place, found.offset)));
+            starts
+                .extend(committed.into_iter().map(|(place, committed)| (place, committed.offset)));
         }
         for (place, start) in &mut starts {
             let end = ends.get(place).copied().unwrap_or_default();
             // −1 means that no record is new enough.
             *start = if *start < 0 { end } else { end.min(*start) };
         }
+
         settings.subject = Subject::Partitions(places);
         // Without a group nothing is committed, and the consumer notes each move of a position for the window.
         settings.auto_commit = true;
         settings.reset = Some(Reset::Earliest);
         if let Some(count) = self.last {
-            let tails = tails(settings.clone(), &firsts, &ends, count).await?;
+            let tails = read_tails(settings.clone(), &firsts, &ends, count).await?;
             starts = ends;
-            starts.extend(newest(tails, count));
+            starts.extend(find_newest(tails, count));
         }
+
         let mut consumer = Consumer::new(settings);
         seek(&mut consumer, &starts).await?;
         Ok((consumer, window))
     }
 }
 
-/// The partitions to read. A range waits for no topic, and creates none.
+/// Lists the partitions to read. Unlike a plain consumer, it neither waits for a missing topic nor
+/// creates one.
 async fn partitions(
     cluster: &mut Cluster,
     settings: &Settings,
@@ -167,40 +184,48 @@ async fn partitions(
         Subject::Topic(topic) => (topic, None, None),
         _ => return Ok(Vec::new()),
     };
-    let named = list.is_none().then_some(std::slice::from_ref(topic));
+
+    let named = if list.is_none() { Some(std::slice::from_ref(topic)) } else { None };
     let mut places = Vec::new();
-    for found in cluster.metadata(named, false).await?.topics {
-        let name = found.name.unwrap_or_default();
+    for metadata in cluster.metadata(named, false).await?.topics {
+        let name = metadata.name.unwrap_or_default();
         if let Some(list) = &list
-            && (!list.includes(&name)? || (found.is_internal && settings.exclude_internal_topics))
+            && (!list.includes(&name)?
+                || (metadata.is_internal && settings.exclude_internal_topics))
         {
             continue;
         }
-        if found.partitions.is_empty()
-            && found.error_code != ErrorCode::UnknownTopicOrPartition.code()
+        if metadata.partitions.is_empty()
+            && metadata.error_code != ErrorCode::UnknownTopicOrPartition.code()
         {
-            ClientError::check(found.error_code, None)?;
+            ClientError::check(metadata.error_code, None)?;
         }
-        let all = found.partitions.iter().map(|one| one.partition_index);
-        let wanted = all.filter(|one| partition.is_none_or(|partition| partition == *one));
-        places.extend(wanted.map(|one| TopicPartition::new(name.clone(), one)));
+        for index in metadata.partitions.iter().map(|partition| partition.partition_index) {
+            if partition.is_none_or(|wanted| wanted == index) {
+                places.push(TopicPartition::new(name.clone(), index));
+            }
+        }
     }
+    if !places.is_empty() {
+        return Ok(places);
+    }
+
     match partition {
-        _ if !places.is_empty() => Ok(places),
         Some(partition) => {
             Err(Exception::plain(format!("There is no partition {topic}-{partition}.")))
         }
         None => {
-            let all = cluster.metadata(None, false).await?.topics;
+            let topics = cluster.metadata(None, false).await?.topics;
             let meant = vltava_protocol::text::did_you_mean(
                 topic,
-                all.iter().filter_map(|it| it.name.as_deref()),
+                topics.iter().filter_map(|topic| topic.name.as_deref()),
             );
             Err(Exception::plain(format!("There is no topic {topic}.{meant}")))
         }
     }
 }
 
+/// Looks up the offset at `time` in each of `places`, with retries.
 async fn offsets_at(
     cluster: &mut Cluster,
     places: &[TopicPartition],
@@ -212,12 +237,13 @@ async fn offsets_at(
     topics.dedup();
     let attempt = async |cluster: &mut Cluster| {
         cluster.metadata(Some(&topics), false).await?;
-        let found = offsets::list_offsets(cluster, &times, isolation).await?;
-        found.into_iter().map(|(place, offset)| Ok((place, offset?))).collect()
+        let listed = offsets::list_offsets(cluster, &times, isolation).await?;
+        listed.into_iter().map(|(place, offset)| Ok((place, offset?))).collect()
     };
     cluster.retry(attempt).await
 }
 
+/// Waits until the consumer has its partitions, and moves it to `starts`.
 async fn seek(consumer: &mut Consumer, starts: &Offsets) -> Result<(), Exception> {
     while consumer.assignment().is_none() {
         consumer.maintain().await?;
@@ -228,8 +254,9 @@ async fn seek(consumer: &mut Consumer, starts: &Offsets) -> Result<(), Exception
     Ok(())
 }
 
-/// The last `count` records of each partition, read backwards in growing steps.
-async fn tails(
+/// Finds the last `count` records of each partition between `firsts` and `ends`, by reading
+/// backwards in growing steps.
+async fn read_tails(
     mut settings: Settings,
     firsts: &Offsets,
     ends: &Offsets,
@@ -239,6 +266,7 @@ async fn tails(
     let mut consumer = Consumer::new(settings);
     let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
     let first = |place: &TopicPartition| firsts.get(place).copied().unwrap_or_default();
+    // For each partition that needs more records, the offset from which it has been read.
     let mut open = ends.clone();
     let mut step = i64::try_from(count).unwrap_or(i64::MAX);
     loop {
@@ -248,13 +276,14 @@ async fn tails(
         if open.is_empty() {
             return Ok(tails);
         }
-        let back = |(place, end): (&TopicPartition, &Offset)| {
-            (place.clone(), end.saturating_sub(step).max(first(place)))
-        };
-        let starts: Offsets = open.iter().map(back).collect_map();
+
+        let starts: Offsets = open
+            .iter()
+            .map(|(place, end)| (place.clone(), end.saturating_sub(step).max(first(place))))
+            .collect_map();
         seek(&mut consumer, &starts).await?;
         let window = Window { ends: Some(Ends::new(open)), ..Window::default() };
-        for (place, mut earlier) in read(&mut consumer, &window, count).await? {
+        for (place, mut earlier) in read_window(&mut consumer, &window, count).await? {
             let tail = tails.entry(place).or_default();
             earlier.append(tail);
             *tail = earlier;
@@ -264,28 +293,30 @@ async fn tails(
     }
 }
 
-/// The last `count` records of each partition in a window.
-async fn read(
+/// Reads all records in `window`, and returns the last `count` of each partition.
+async fn read_window(
     consumer: &mut Consumer,
     window: &Window,
     count: usize,
 ) -> Result<BTreeMap<TopicPartition, Tail>, Exception> {
     /// The longest time without a record.
     const SILENCE: Duration = Duration::from_secs(60);
-    let mut found: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
-    let mut heard = std::time::Instant::now();
+
+    let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
+    let mut last_chunk_at = std::time::Instant::now();
     while !window.is_done(consumer) {
         let Some(chunk) = window.poll(consumer, None).await? else {
-            if heard.elapsed() > SILENCE {
+            if last_chunk_at.elapsed() > SILENCE {
                 return Err(Exception::plain(
                     "The last records cannot be found: no leader returns them.",
                 ));
             }
             continue;
         };
-        heard = std::time::Instant::now();
-        let tail = found.entry(chunk.place.clone()).or_default();
-        let next = window.part_of(&chunk).each(|_, record, _| {
+        last_chunk_at = std::time::Instant::now();
+
+        let tail = tails.entry(chunk.place.clone()).or_default();
+        let next = window.part_of(&chunk).for_each_record(|_, record, _| {
             tail.push_back((record.timestamp, record.offset));
             if tail.len() > count {
                 tail.pop_front();
@@ -294,14 +325,17 @@ async fn read(
         })?;
         consumer.mark_consumed(&chunk, next);
     }
-    Ok(found)
+    Ok(tails)
 }
 
-/// The offsets from which the partitions have the `count` newest records together.
-fn newest(mut tails: BTreeMap<TopicPartition, Tail>, count: usize) -> Offsets {
-    let last =
-        |(place, tail): (&TopicPartition, &mut Tail)| Some((tail.pop_back()?, place.clone()));
-    let mut candidates: BinaryHeap<_> = tails.iter_mut().filter_map(last).collect();
+/// Picks the `count` newest records over all partitions, and returns the offset of the first of
+/// them in each partition.
+fn find_newest(mut tails: BTreeMap<TopicPartition, Tail>, count: usize) -> Offsets {
+    // The heap holds each partition's last record that has not been picked yet.
+    let mut candidates: BinaryHeap<_> = tails
+        .iter_mut()
+        .filter_map(|(place, tail)| Some((tail.pop_back()?, place.clone())))
+        .collect();
     let mut starts = Offsets::new();
     for _ in 0..count {
         let Some(((_, offset), place)) = candidates.pop() else { break };

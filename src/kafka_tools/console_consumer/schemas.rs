@@ -30,7 +30,8 @@ pub(super) fn is_deserializer(class: &str) -> bool {
     name.is_some_and(|name| registry::format_of(name, "Deserializer").is_some())
 }
 
-/// The header with the schema id of a record's key or value, and that key or value unless it is null.
+/// Returns the value of the header with the schema id, if any, and the bytes of the record's key
+/// or value. Returns `None` if that key or value is null.
 fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
     let data = if part == Part::Key { record.key } else { record.value }?;
     let header = record.headers.filter(|header| header.key == part.header()).last();
@@ -38,21 +39,22 @@ fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a 
 }
 
 impl Decoding {
-    /// A decoder; none unless a printed key or value has a schema. The configured deserializer decides whether it has;
-    /// without a deserializer, `has_schemas` does.
+    /// Creates a decoder, or returns `None` if no printed key or value has a schema. The configured
+    /// deserializer decides whether a part has one; without a deserializer, `has_schemas` does.
     pub(super) fn new(
         has_schemas: bool,
-        [prints_key, prints_value]: [bool; 2],
+        prints_key: bool,
+        prints_value: bool,
         properties: &Properties,
     ) -> Result<Option<Self>, Exception> {
         let mut parts = Vec::new();
-        let mut all = properties.clone();
+        let mut registry_properties = properties.clone();
         for (part, is_printed) in [(Part::Key, prints_key), (Part::Value, prints_value)] {
             let name = format!("{}.deserializer", part.name());
             if is_printed && property(properties, &name).map_or(has_schemas, is_deserializer) {
                 parts.push(part);
                 // A deserializer's properties are prefixed with its name.
-                all.extend(properties.iter().filter_map(|(given, value)| {
+                registry_properties.extend(properties.iter().filter_map(|(given, value)| {
                     Some((given.strip_prefix(&name)?.strip_prefix('.')?.to_owned(), value.clone()))
                 }));
             }
@@ -60,12 +62,13 @@ impl Decoding {
         if parts.is_empty() {
             return Ok(None);
         }
-        let ids = property(properties, "print.schema.ids");
+
+        let prints_ids = property(properties, "print.schema.ids").is_some_and(is_true);
         let separator = property(properties, "schema.id.separator").unwrap_or("\t");
         Ok(Some(Self {
-            catalog: registry::catalog(&all)?,
+            catalog: registry::catalog(&registry_properties)?,
             parts,
-            id_separator: ids.filter(|ids| is_true(ids)).map(|_| separator.to_owned()),
+            id_separator: prints_ids.then(|| separator.to_owned()),
             readers: RefCell::default(),
         }))
     }
@@ -74,8 +77,12 @@ impl Decoding {
         self.parts.contains(&part)
     }
 
-    /// Fetches the schemas that the records need. A registry that fails or refuses the user is an error: the records
-    /// are valid, and must not be skipped. `is_guess` means that any bytes may only look like an id.
+    /// Fetches the schemas that the first `max` records need. Stops at the first schema that is
+    /// missing or invalid, unless `skips` is set.
+    ///
+    /// A registry that fails or refuses the user is an error: the records are valid, and must not
+    /// be skipped. `is_guess` means that the records need not have a schema, so that their bytes
+    /// may only look like an id.
     pub(super) async fn prepare(
         &self,
         records: &impl Source,
@@ -86,7 +93,7 @@ impl Decoding {
         let mut ids = Vec::new();
         let mut seen = HashSet::new();
         // A damaged chunk is reported later, when it is printed.
-        let _ = records.each(|_, record, _| {
+        let _ = records.for_each_record(|_, record, _| {
             let named = self.parts.iter().filter_map(|part| {
                 let (header, data) = framed(record, *part)?;
                 Some((*part, Frame::read(header, data).ok()?.id))
@@ -95,6 +102,7 @@ impl Decoding {
             max = max.saturating_sub(1);
             if max == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
+
         let mut readers = self.readers.take();
         readers.forget_failures();
         for (part, id) in ids {
@@ -110,17 +118,21 @@ impl Decoding {
         Ok(())
     }
 
-    /// A record's key or value, if it has a known schema, and whether it is the first message of that schema.
+    /// Decodes a record's key or value, if it has a known schema. The flag is false if it is a
+    /// Protobuf message other than the first of its schema.
     pub(super) fn read(&self, message: &Message<'_>, part: Part) -> Option<(Decoded, bool)> {
-        let (header, data) = framed(&message.record, part).filter(|_| self.decodes(part))?;
+        if !self.decodes(part) {
+            return None;
+        }
+        let (header, data) = framed(&message.record, part)?;
         let decoded =
-            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact);
-        let decoded = decoded.ok()?;
+            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact).ok()?;
         let (indexes, _) = Frame::read(header, data).ok()?.payload(decoded.format).ok()?;
         Some((decoded, matches!(indexes[..], [] | [0])))
     }
 
-    /// Appends a record's key or value as JSON.
+    /// Appends a record's key or value as JSON, and then its schema id if ids are printed. `null`
+    /// is printed in place of both if the key or value is null.
     pub(super) fn print(
         &self,
         message: &Message<'_>,
@@ -139,6 +151,7 @@ impl Decoding {
                 "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
             ))
         })?;
+
         let mut print =
             |text: Option<String>| out.extend(text.as_ref().map_or(null, String::as_bytes));
         print(decoded.as_ref().map(|decoded| decoded.value.to_string()));

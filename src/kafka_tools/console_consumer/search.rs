@@ -25,47 +25,57 @@ pub(super) struct Search {
     field: Option<Field>,
     /// The decoder of values whose field is searched, if a registry is named.
     pub(super) decoding: Option<Decoding>,
+    /// Whether the user has been told that some values cannot be searched.
     has_skipped: Cell<bool>,
 }
 
 impl Search {
-    /// None without any of the options.
-    pub(super) fn of(given: &Given, formatting: &Properties) -> Result<Option<Self>, Stop> {
+    /// Reads the search from the command line. Returns `None` if no option asks for a search.
+    pub(super) fn parse(given: &Given, formatting: &Properties) -> Result<Option<Self>, Stop> {
         if !OPTIONS.iter().any(|name| given.has(name)) {
             return Ok(None);
         }
-        let text = |text| RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
-        let text = given.value("find")?.map(text).transpose();
-        let field = |text: &str| {
-            let (path, value) = text.split_once('=').unwrap_or((text, ""));
-            Field::new(path, value)
-        };
-        let field = given.value("field")?.map(field).transpose().map_err(Stop::Usage)?;
+
+        let text = given
+            .value("find")?
+            .map(|text| RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build())
+            .transpose();
+        let field = given
+            .value("field")?
+            .map(|text| {
+                let (path, value) = text.split_once('=').unwrap_or((text, ""));
+                Field::new(path, value)
+            })
+            .transpose()
+            .map_err(Stop::Usage)?;
         let has_schemas = field.is_some() && registry::is_named(formatting);
         Ok(Some(Self {
             key: given.value("key")?.map(str::to_owned),
             text: text.map_err(|error| Exception::plain(error.to_string()))?,
             field,
-            decoding: Decoding::new(has_schemas, [false, has_schemas], formatting)?,
+            decoding: Decoding::new(has_schemas, false, has_schemas, formatting)?,
             has_skipped: Cell::new(false),
         }))
     }
 
+    /// Whether the record meets all conditions. The text may be in its key, its value or a header.
     pub(super) fn wants(&self, message: &Message<'_>) -> bool {
         let record = &message.record;
         let headers = record.headers.flat_map(|header| [Some(header.key), header.value]);
         let mut parts = [record.key, record.value].into_iter().chain(headers).flatten();
         self.key.as_ref().is_none_or(|key| record.key == Some(key.as_bytes()))
             && self.text.as_ref().is_none_or(|text| parts.any(|part| text.is_match(part)))
-            && self.field.as_ref().is_none_or(|field| self.has(field, message))
+            && self.field.as_ref().is_none_or(|field| self.has_field(field, message))
     }
 
-    fn has(&self, field: &Field, message: &Message<'_>) -> bool {
-        if let Some((decoded, _)) =
-            self.decoding.as_ref().and_then(|it| it.read(message, Part::Value))
+    /// Whether the record's value has `field`, after decoding if the value has a known schema.
+    fn has_field(&self, field: &Field, message: &Message<'_>) -> bool {
+        if let Some(decoding) = &self.decoding
+            && let Some((decoded, _)) = decoding.read(message, Part::Value)
         {
             return field.is_in(decoded.value.to_string().as_bytes());
         }
+
         let value = message.record.value.unwrap_or_default();
         if Frame::read(None, value).is_ok() && !self.has_skipped.replace(true) {
             complain(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::formatter::Formatter;
 use super::options::{formatter, formatting, group};
 use super::pieces::{self, Piece};
-use super::{End, go_on_after, print_all, write};
+use super::{End, log_and_continue, print_all, write};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, Acquired, ShareConsumer};
 use vltava_tools::help::commands::records::CONSOLE_SHARE_CONSUMER;
@@ -30,7 +30,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
     let (count, code) = tool::run(consume(consumer, &options));
     complain(&format!("Processed a total of {count} messages\n"));
-    if options.tells_end {
+    if options.prints_shutdown {
         say("shutdown_complete\n");
     }
     code
@@ -44,9 +44,10 @@ struct Options {
     kind: AcknowledgeType,
     /// Whether a record that cannot be deserialised is rejected, instead of ending the tool.
     rejects_errors: bool,
-    tells_end: bool,
+    prints_shutdown: bool,
 }
 
+/// Reads a command line into the consumer's settings and the tool's own options.
 fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     let given = USAGE.parse(args)?;
     let wrong = |what: &str| Err(Stop::Usage(what.to_owned()));
@@ -65,6 +66,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     for (old, new) in REPLACED.into_iter().filter(|(old, _)| given.has(old)) {
         say(&format!("Option --{old} is deprecated: its new name is --{new}.\n"));
     }
+
     let mut properties = tool::properties_given(
         &given,
         &["command-config", "consumer-config"],
@@ -78,10 +80,13 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     if has_no_id {
         set("client.id", "console-share-consumer");
     }
-    let kind = match (given.has("reject"), given.has("release")) {
-        (true, _) => AcknowledgeType::Reject,
-        (_, true) => AcknowledgeType::Release,
-        _ => AcknowledgeType::Accept,
+
+    let kind = if given.has("reject") {
+        AcknowledgeType::Reject
+    } else if given.has("release") {
+        AcknowledgeType::Release
+    } else {
+        AcknowledgeType::Accept
     };
     let formatter = Formatter::with_schemas(
         &formatter(&given)?,
@@ -95,25 +100,27 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         formatter,
         kind,
         rejects_errors: given.has("reject-message-on-error"),
-        tells_end: given.has("enable-systest-events"),
+        prints_shutdown: given.has("enable-systest-events"),
     };
     let topic = given.value("topic")?.unwrap_or_default();
     Ok((Settings::new(topic, &properties)?, options))
 }
 
+/// Prints and acknowledges records. Returns their number and the exit code.
 async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     let mut consumer = ShareConsumer::new(settings);
     let poll = async |consumer: &mut ShareConsumer, end| {
         let polled = consumer.poll(end).await;
         // Discard the acknowledgement outcomes, which this tool does not show, so that their queue does not grow.
         while consumer.outcome().is_some() {}
-        polled.map(|all| Some(all).filter(|all| !all.is_empty()))
+        polled.map(|records| if records.is_empty() { None } else { Some(records) })
     };
-    let print = async |consumer: &mut ShareConsumer, all: &Vec<Acquired>, count: &mut u64| {
-        print(consumer, all, options, count).await
+    let print = async |consumer: &mut ShareConsumer, polled: &Vec<Acquired>, count: &mut u64| {
+        print(consumer, polled, options, count).await
     };
-    let limits = (options.max_messages, options.timeout, |_: &mut ShareConsumer| false);
-    let (count, mut code) = print_all(&mut consumer, limits, poll, print).await;
+    let is_done = |_: &mut ShareConsumer| false;
+    let (count, mut code) =
+        print_all(&mut consumer, options.max_messages, options.timeout, is_done, poll, print).await;
     tool::unless_interrupted(consumer.close(), &mut code).await;
     (count, code)
 }
@@ -121,19 +128,20 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
 /// Prints records and acknowledges them after each write, until the record limit is reached.
 async fn print(
     consumer: &mut ShareConsumer,
-    all: &[Acquired],
+    polled: &[Acquired],
     options: &Options,
     count: &mut u64,
 ) -> Result<(), End> {
-    let skip = |thrown: &Exception| options.rejects_errors && go_on_after(thrown, "rejecting");
-    for acquired in all {
+    let skip = |thrown: &Exception| options.rejects_errors && log_and_continue(thrown, "rejecting");
+    for acquired in polled {
         if *count >= options.max_messages {
             break;
         }
-        let most = options.max_messages - *count;
-        let prepared = options.formatter.prepare(acquired, most, options.rejects_errors);
+        let remaining = options.max_messages - *count;
+        let prepared = options.formatter.prepare(acquired, remaining, options.rejects_errors);
         consumer.run_while_heartbeating(prepared).await.map_err(End::Record)?;
-        let (pieces, outcome) = pieces::cut(acquired, &options.formatter, most, skip);
+
+        let (pieces, outcome) = pieces::cut(acquired, &options.formatter, remaining, skip);
         for Piece { text, records, skipped, .. } in pieces {
             *count += records.len() as u64;
             if !text.is_empty() {
@@ -144,8 +152,8 @@ async fn print(
                 }
             }
             for offset in records {
-                let is_wrong = skipped.contains(&offset);
-                let kind = if is_wrong { AcknowledgeType::Reject } else { options.kind };
+                let is_unreadable = skipped.contains(&offset);
+                let kind = if is_unreadable { AcknowledgeType::Reject } else { options.kind };
                 consumer.acknowledge(acquired, offset, kind);
             }
         }

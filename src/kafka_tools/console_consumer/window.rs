@@ -14,10 +14,10 @@ use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::records::{BatchHeader, Record};
 use vltava_tools::options::Exception;
 
-/// The time between two looks at the positions, which also move without a record.
-const LOOK: Duration = Duration::from_millis(100);
+/// The time between two checks of the positions, which can advance without a record.
+const POSITION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The partitions that are not finished, each with the offset at which it is.
+/// The partitions that are not finished yet, each with the offset at which it ends.
 pub(super) type Ends = RefCell<BTreeMap<TopicPartition, Offset>>;
 
 /// The limits of the printed records. The default has none.
@@ -27,8 +27,9 @@ pub(super) struct Window {
     pub(super) until: Option<Millis>,
     /// Whether the first record from `until` on ends its partition. Otherwise it is only left out.
     pub(super) stops_at_until: bool,
+    /// `None` if the window never ends.
     pub(super) ends: Option<Ends>,
-    /// Whether positions are committed, so that a finished partition must keep its own.
+    /// Whether positions are committed, so that the position of a finished partition must not move.
     pub(super) is_in_group: bool,
 }
 
@@ -44,23 +45,28 @@ impl Window {
             }
             is_open
         });
+
         // A new member has no partitions until the others have given some up.
-        let own = consumer.assignment().filter(|own| !own.is_empty());
-        ends.is_empty() || own.is_some_and(|own| own.iter().all(|place| !ends.contains_key(place)))
+        let assigned = consumer.assignment().filter(|assigned| !assigned.is_empty());
+        ends.is_empty()
+            || assigned
+                .is_some_and(|assigned| assigned.iter().all(|place| !ends.contains_key(place)))
     }
 
-    /// The next chunk of an unfinished partition; none if there is none soon, or until `end`.
+    /// Polls for the next chunk of an unfinished partition. Returns `None` if there is none by
+    /// `end`, or within a short time if the window has an end.
     pub(super) async fn poll(
         &self,
         consumer: &mut Consumer,
         end: Option<Instant>,
     ) -> Result<Option<Chunk>, Exception> {
         let Some(ends) = &self.ends else { return consumer.poll(end).await };
-        let soon = Instant::now() + LOOK;
+        let soon = Instant::now() + POSITION_CHECK_INTERVAL;
         let chunk = consumer.poll(Some(end.map_or(soon, |end| end.min(soon)))).await?;
         Ok(chunk.filter(|chunk| ends.borrow().contains_key(&chunk.place)))
     }
 
+    /// Returns a view of `chunk` with only the records in this window.
     pub(super) fn part_of<'a>(&'a self, chunk: &'a Chunk) -> Part<'a> {
         let end = self.ends.as_ref().and_then(|ends| ends.borrow().get(&chunk.place).copied());
         Part { window: self, chunk, end: end.unwrap_or(Offset::MAX) }
@@ -79,9 +85,9 @@ impl Source for Part<'_> {
         &self.chunk.place
     }
 
-    fn each(
+    fn for_each_record(
         &self,
-        mut see: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
         let Window { since, until, stops_at_until, .. } = *self.window;
         let mut is_over = false;
@@ -93,7 +99,7 @@ impl Source for Part<'_> {
             } else if is_late || since.is_some_and(|since| record.timestamp < since) {
                 ControlFlow::Continue(())
             } else {
-                see(header, record, None)
+                visit(header, record, None)
             }
         })?;
         // A group may be past the end already, and must not commit an earlier offset.

@@ -13,7 +13,8 @@ fn ends_line(byte: &u8) -> bool {
     matches!(byte, b'\n' | b'\r')
 }
 
-/// Gives `take` blocks of whole lines, until the input ends or `take` returns false.
+/// Reads `input` and passes it to `take` in blocks of whole lines, until the input ends or `take`
+/// returns false. With `prompt`, a `>` is printed before each read.
 pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnMut(Bytes) -> bool) {
     let mut buffer = BytesMut::new();
     // A line that ends with CR is passed on without waiting for the LF that may follow.
@@ -22,6 +23,7 @@ pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnM
         if prompt {
             say(">");
         }
+
         let start = buffer.len();
         buffer.resize(start + BLOCK_BYTES, 0);
         let read = input.read(&mut buffer[start..]);
@@ -32,6 +34,8 @@ pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnM
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(error) => return complain(&format!("The input cannot be read: {error}\n")),
         }
+
+        // Drop the LF of a CR LF whose CR ended the previous block.
         if is_behind_cr && buffer.starts_with(b"\n") {
             buffer.advance(1);
         }
@@ -42,6 +46,8 @@ pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnM
             return;
         }
     }
+
+    // The last line may lack a line end.
     if !buffer.is_empty() {
         take(buffer.freeze());
     }

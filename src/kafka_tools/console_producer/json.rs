@@ -21,8 +21,10 @@ use vltava_tools::clients::registry::{self, Registry};
 use vltava_tools::options::Exception;
 use vltava_tools::tool::{Properties, property};
 
+/// A key or a value; `None` is null.
 type Bytes = Option<Vec<u8>>;
 
+/// The fields of a line. The topic, the partition and the offset are accepted, but not used.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields<'a> {
@@ -60,7 +62,7 @@ struct Header<'a> {
     value_base64: Option<String>,
 }
 
-/// Tells a field that is null from one that is missing.
+/// Deserialises a field so that `null` becomes `Some`, and only a missing field is `None`.
 fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(from).map(Some)
 }
@@ -70,20 +72,20 @@ struct Content<'a> {
     json: Option<&'a RawValue>,
     base64: Option<String>,
     schema_id: Option<Value>,
-    /// Whether it is not the first message of its Protobuf file.
+    /// Whether it is a Protobuf message other than the first of its schema.
     is_other_message: bool,
 }
 
-/// The record of a line.
+/// The record that a line describes.
 pub(super) struct Read {
-    /// None for the time of sending.
+    /// `None` if the time of sending is to be used.
     pub(super) timestamp: Option<Millis>,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) headers: Vec<(Vec<u8>, Bytes)>,
 }
 
-/// Reads lines, with the schemas that they name.
+/// Reads lines of JSON, and caches the schemas that they name.
 pub(super) struct JsonReader {
     topic: String,
     properties: Properties,
@@ -91,9 +93,12 @@ pub(super) struct JsonReader {
     format: Option<Format>,
     keeps_timestamps: bool,
     allows_masked: bool,
+    /// `None` if no registry is known.
     catalog: Option<Catalog<Registry>>,
     readers: Readers,
+    /// The writers by schema id. `None` stands for the schema in the reader properties.
     writers: HashMap<(Part, Option<i32>), Writer>,
+    /// The writers for the latest version of the topic's subjects; `None` if there is no subject.
     latest: HashMap<Part, Option<Writer>>,
 }
 
@@ -113,6 +118,7 @@ impl JsonReader {
         })
     }
 
+    /// Converts a line to a record. The error tells the user what is wrong with the line.
     pub(super) async fn read(&mut self, line: &[u8]) -> Result<Read, String> {
         let fields = parse(line)?;
         let mut headers = Vec::new();
@@ -125,6 +131,7 @@ impl JsonReader {
             let why = "the record was masked for its reader, and lacks data: --allow-masked sends it as it is";
             return Err(why.to_owned());
         }
+
         let timestamp = match fields.timestamp {
             _ if !self.keeps_timestamps => None,
             // Retention would delete a record of January 1970 at once.
@@ -136,6 +143,7 @@ impl JsonReader {
                 return Err("--keep-timestamps needs a timestamp in milliseconds since 1970".into());
             }
         };
+
         let key = Content {
             json: fields.key,
             base64: fields.key_base64,
@@ -148,12 +156,14 @@ impl JsonReader {
             schema_id: fields.value_schema_id,
             is_other_message: fields.value_other_message,
         };
-        let key = self.bytes(Part::Key, key, &mut headers).await?;
-        let value = self.bytes(Part::Value, value, &mut headers).await?;
+        let key = self.encode(Part::Key, key, &mut headers).await?;
+        let value = self.encode(Part::Value, value, &mut headers).await?;
         Ok(Read { timestamp, key, value, headers })
     }
 
-    async fn bytes(
+    /// Returns the bytes of a key or a value. If they get a schema id as a prefix, any header with
+    /// a schema id for this part is removed from `headers`.
+    async fn encode(
         &mut self,
         part: Part,
         content: Content<'_>,
@@ -163,12 +173,20 @@ impl JsonReader {
         let name = part.name();
         let has_schema = schema_id.is_some() || (part == Part::Value && self.format.is_some());
         match (json, base64) {
+            // The consumer prints both forms. The original bytes are sent, if they match the JSON.
             (Some(json), Some(base64)) if schema_id.is_some() => {
                 let bytes = from_base64(name, &base64)?;
                 let header = headers.iter().rfind(|(key, _)| key == part.header());
-                self.compare(part, header.and_then(|(_, id)| id.as_deref()), &bytes, json).await?;
+                self.check_bytes_match_json(
+                    part,
+                    header.and_then(|(_, id)| id.as_deref()),
+                    &bytes,
+                    json,
+                )
+                .await?;
                 Ok(Some(bytes))
             }
+            // A schema is named, so the JSON is encoded by it.
             (Some(json), None) if has_schema && json.get() != "null" => {
                 let message = format!("{name}.schema.full.name");
                 if is_other_message && property(&self.properties, &message).is_none() {
@@ -181,8 +199,9 @@ impl JsonReader {
                 let encoded = self.writer(part, schema_id).await?.encode(json.get().as_bytes());
                 encoded.map(Some).map_err(|why| format!("the {name} cannot be encoded: {why}"))
             }
+            // An object or an array is encoded by the schema of the topic, if the topic has one.
             (Some(json), None) if json.get().starts_with(['{', '[']) => {
-                match self.latest(part).await? {
+                match self.latest_writer(part).await? {
                     Some(writer) => {
                         let encoded = writer.encode(json.get().as_bytes());
                         encoded.map(Some).map_err(|why| {
@@ -196,9 +215,9 @@ impl JsonReader {
         }
     }
 
-    /// Checks that the bytes still mean the JSON beside them: somebody may have edited it, and their id may mean
-    /// another schema in this registry.
-    async fn compare(
+    /// Checks that `bytes` still decode to the `json` beside them. Somebody may have edited the
+    /// JSON, and the schema id in the bytes may mean another schema in this registry.
+    async fn check_bytes_match_json(
         &mut self,
         part: Part,
         header: Option<&[u8]>,
@@ -206,20 +225,22 @@ impl JsonReader {
         json: &RawValue,
     ) -> Result<(), String> {
         let name = part.name();
-        let of = (self.topic.as_str(), part);
+        let topic_part = (self.topic.as_str(), part);
         let unreadable = |why: String| format!("{name}_base64 cannot be read by its schema: {why}");
         let id = Frame::read(header, bytes).map_err(|why| unreadable(why.message))?.id;
         let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
-        self.readers.learn(catalog, of, id).await.map_err(|why| unreadable(why.message))?;
+        self.readers.learn(catalog, topic_part, id).await.map_err(|why| unreadable(why.message))?;
         let decoded = self
             .readers
-            .decode(of, header, bytes, Style::Exact)
+            .decode(topic_part, header, bytes, Style::Exact)
             .map_err(|why| unreadable(why.message))?
             .value
             .to_string();
-        let value = |text: &str| serde_json::from_str::<Value>(text).ok();
-        let is_equal = || value(&decoded).zip(value(json.get())).is_some_and(|(a, b)| same(&a, &b));
-        if decoded == json.get() || is_equal() {
+
+        let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
+        let is_equivalent =
+            || parse(&decoded).zip(parse(json.get())).is_some_and(|(a, b)| is_same_json(&a, &b));
+        if decoded == json.get() || is_equivalent() {
             return Ok(());
         }
         Err(format!(
@@ -227,33 +248,40 @@ impl JsonReader {
         ))
     }
 
-    /// The writer for the latest version of the topic's subject; none without a registry or such a subject. Text in a
-    /// topic with a schema would stop its consumers.
-    async fn latest(&mut self, part: Part) -> Result<Option<&Writer>, String> {
+    /// Returns the writer for the latest version of the topic's subject, or `None` without a
+    /// registry or without such a subject. It is looked up because plain text in a topic with a
+    /// schema would stop the topic's consumers.
+    async fn latest_writer(&mut self, part: Part) -> Result<Option<&Writer>, String> {
         let Some(catalog) = &self.catalog else { return Ok(None) };
-        if let Entry::Vacant(free) = self.latest.entry(part) {
-            let of = (self.topic.as_str(), part);
-            free.insert(
-                match catalog.writer(of, &Naming::Topic, &Choice::Version(-1), None).await {
-                    Err(refusal) if refusal.is_missing() => None,
-                    found => Some(found.map_err(|why| format!("{}: {why}", part.subject(of.0)))?),
-                },
-            );
+        if let Entry::Vacant(entry) = self.latest.entry(part) {
+            let topic = self.topic.as_str();
+            let writer = match catalog
+                .writer((topic, part), &Naming::Topic, &Choice::Version(-1), None)
+                .await
+            {
+                Ok(writer) => Some(writer),
+                Err(refusal) if refusal.is_missing() => None,
+                Err(why) => return Err(format!("{}: {why}", part.subject(topic))),
+            };
+            entry.insert(writer);
         }
         Ok(self.latest.get(&part).and_then(Option::as_ref))
     }
 
-    /// The writer for an id, or without one for the reader properties.
+    /// Returns the writer for the schema `id`, or without an id for the schema that the reader
+    /// properties describe.
     async fn writer(&mut self, part: Part, id: Option<Value>) -> Result<&Writer, String> {
         let name = part.name();
         let number = |id: Value| id.as_i64().and_then(|id| i32::try_from(id).ok());
         let wrong = || format!("{name}_schema_id must be a number to encode the {name}");
         let id = id.map(|id| number(id).ok_or_else(wrong)).transpose()?;
+
         let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
-        let free = match self.writers.entry((part, id)) {
-            Entry::Occupied(known) => return Ok(known.into_mut()),
-            Entry::Vacant(free) => free,
+        let entry = match self.writers.entry((part, id)) {
+            Entry::Occupied(cached) => return Ok(cached.into_mut()),
+            Entry::Vacant(entry) => entry,
         };
+
         let topic = self.topic.as_str();
         let properties = &self.properties;
         let format = self.format.unwrap_or(Format::Avro);
@@ -264,14 +292,15 @@ impl JsonReader {
                 let naming = wanted.naming().map_err(|thrown| thrown.message)?;
                 let choice = Choice::Id(id);
                 let message = wanted.get("schema.full.name");
-                let found = catalog.writer((topic, part), &naming, &choice, message).await;
-                found.map_err(|why| format!("{name}_schema_id {id}: {why}"))?
+                let writer = catalog.writer((topic, part), &naming, &choice, message).await;
+                writer.map_err(|why| format!("{name}_schema_id {id}: {why}"))?
             }
         };
-        Ok(free.insert(writer))
+        Ok(entry.insert(writer))
     }
 }
 
+/// Parses a line, which must be one JSON object with a value.
 fn parse(line: &[u8]) -> Result<Fields<'_>, String> {
     schemas::check_start(line).map_err(|_| "the input is UTF-16: save it as UTF-8")?;
     let line = std::str::from_utf8(line).map_err(|_| "the line is not UTF-8: save it as that")?;
@@ -291,7 +320,7 @@ fn parse(line: &[u8]) -> Result<Fields<'_>, String> {
     Ok(fields)
 }
 
-/// The bytes of a field without a schema: the text of a string, or other JSON as it is written.
+/// Returns the bytes of a field without a schema: the text of a string, or other JSON as written.
 fn plain(name: &str, json: Option<&RawValue>, base64: Option<String>) -> Result<Bytes, String> {
     match (json.map(RawValue::get), base64) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 exclude each other")),
@@ -315,18 +344,19 @@ fn no_registry(name: &str) -> String {
     )
 }
 
-/// Equality in which 1.0 is 1, as programs such as jq print it.
-fn same(one: &Value, other: &Value) -> bool {
-    match (one, other) {
+/// Compares JSON so that 1.0 equals 1, since programs such as jq print the former as the latter.
+fn is_same_json(left: &Value, right: &Value) -> bool {
+    match (left, right) {
         (Value::Number(a), Value::Number(b)) if a.is_f64() || b.is_f64() => {
             a.as_f64() == b.as_f64()
         }
         (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b))
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same_json(a, b))
         }
         (Value::Object(a), Value::Object(b)) => {
-            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| same(a, b)))
+            a.len() == b.len()
+                && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| is_same_json(a, b)))
         }
-        _ => one == other,
+        _ => left == right,
     }
 }

@@ -20,16 +20,18 @@ type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(super) struct LineReader {
     parse_key: bool,
     parse_headers: bool,
+    /// Whether a missing separator is tolerated instead of ending the tool.
     ignore_error: bool,
     key_separator: Vec<u8>,
     headers_delimiter: Vec<u8>,
     headers_separator: Separator,
     headers_key_separator: Vec<u8>,
+    /// The text that stands for null in place of the headers, a key or a value.
     null_marker: Option<Vec<u8>>,
 }
 
 impl LineReader {
-    /// A line reader configured by these properties.
+    /// Creates a reader from `properties`. Fails if the separators of headers are not distinct.
     pub(super) fn new(properties: &Properties) -> Result<Self, Exception> {
         let flag = |name| property(properties, name).is_some_and(is_true);
         let text =
@@ -45,9 +47,11 @@ impl LineReader {
             headers_key_separator: text("headers.key.separator", ":"),
             null_marker: property(properties, "null.marker").map(|text| text.as_bytes().to_vec()),
         };
+
         if reader.parse_headers {
-            let same =
-                |one: &str, other: &str| Err(wrong(format!("{one} and {other} may not be equal")));
+            let same = |first: &str, second: &str| {
+                Err(Exception::plain(format!("{first} and {second} may not be equal")))
+            };
             if reader.headers_delimiter == headers_separator.as_bytes() {
                 return same("headers.delimiter", "headers.separator");
             }
@@ -61,27 +65,34 @@ impl LineReader {
         Ok(reader)
     }
 
-    /// The record of a line; the error is Java's.
+    /// Splits a line into headers, key and value. `number` is the line's number, for errors, which
+    /// are the same as Kafka's.
     pub(super) fn parse<'a>(&self, line: &'a [u8], number: usize) -> Result<Line<'a>, Exception> {
-        let mut rest = line;
-        let headers =
-            self.take(self.parse_headers, &mut rest, &self.headers_delimiter, "headers delimiter");
-        let key = headers.and_then(|headers| {
-            let key = self.take(self.parse_key, &mut rest, &self.key_separator, "key separator")?;
-            Ok((headers, key))
-        });
-        let (headers, key) = key.map_err(|name| {
+        let missing = |name: &str| {
             let line = String::from_utf8_lossy(line);
-            wrong(format!("No {name} found on line number {number}: '{line}'"))
-        })?;
+            Exception::plain(format!("No {name} found on line number {number}: '{line}'"))
+        };
+        let mut rest = line;
+        let headers = self
+            .take(self.parse_headers, &mut rest, &self.headers_delimiter, "headers delimiter")
+            .map_err(missing)?;
+        let key = self
+            .take(self.parse_key, &mut rest, &self.key_separator, "key separator")
+            .map_err(missing)?;
+
         let headers = match headers.filter(|headers| !self.is_null(headers)) {
-            Some(headers) => self.headers(headers, number)?,
+            Some(headers) => self.parse_header_list(headers, number)?,
             None => Vec::new(),
         };
-        Ok(Line { headers, key: key.and_then(|key| self.bytes(key)), value: self.bytes(rest) })
+        Ok(Line {
+            headers,
+            key: key.and_then(|key| self.unless_null(key)),
+            value: self.unless_null(rest),
+        })
     }
 
-    /// Removes the part before `separator`, and the separator. The error is the name of the missing separator.
+    /// Takes the part before `separator` from `rest`, and drops the separator. Takes nothing unless
+    /// `enabled`. If the separator is missing, the error is its `name`.
     fn take<'a>(
         &self,
         enabled: bool,
@@ -93,8 +104,8 @@ impl LineReader {
             return Ok(None);
         }
         match find(rest, separator) {
-            Some(at) => {
-                let (taken, behind) = rest.split_at(at);
+            Some(position) => {
+                let (taken, behind) = rest.split_at(position);
                 *rest = behind.get(separator.len()..).unwrap_or_default();
                 Ok(Some(taken))
             }
@@ -107,42 +118,45 @@ impl LineReader {
         self.null_marker.as_deref() == Some(bytes)
     }
 
-    fn bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        (!self.is_null(bytes)).then_some(bytes)
+    fn unless_null<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        if self.is_null(bytes) { None } else { Some(bytes) }
     }
 
-    fn headers<'a>(&self, text: &'a [u8], number: usize) -> Result<Vec<Header<'a>>, Exception> {
-        let mut headers = Vec::new();
+    /// Splits the headers of the line `number` into their names and values.
+    fn parse_header_list<'a>(
+        &self,
+        text: &'a [u8],
+        number: usize,
+    ) -> Result<Vec<Header<'a>>, Exception> {
         // As in Java, empty pairs at the end do not count.
         let mut pairs = self.headers_separator.split(text)?;
         while !text.is_empty() && pairs.pop_if(|last| last.is_empty()).is_some() {}
+
+        let mut headers = Vec::new();
         for pair in pairs {
-            let Some(at) = find(pair, &self.headers_key_separator) else {
+            let Some(position) = find(pair, &self.headers_key_separator) else {
                 if self.ignore_error {
                     headers.push((pair, None));
                     continue;
                 }
-                return Err(wrong(format!(
+                return Err(Exception::plain(format!(
                     "The header '{}' in line {number} lacks headers.key.separator",
                     String::from_utf8_lossy(pair)
                 )));
             };
-            let (name, value) = pair.split_at(at);
+
+            let (name, value) = pair.split_at(position);
             if self.is_null(name) {
-                return Err(wrong(format!(
+                return Err(Exception::plain(format!(
                     "A header needs a name, and '{}' is the null.marker",
                     String::from_utf8_lossy(name)
                 )));
             }
             let value = value.get(self.headers_key_separator.len()..).unwrap_or_default();
-            headers.push((name, self.bytes(value)));
+            headers.push((name, self.unless_null(value)));
         }
         Ok(headers)
     }
-}
-
-fn wrong(message: String) -> Exception {
-    Exception::plain(message)
 }
 
 /// The position of `part` in `bytes`.

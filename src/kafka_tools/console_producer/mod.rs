@@ -58,17 +58,22 @@ fn start(format: Option<Format>, args: &[String]) -> i32 {
 /// Sends the input until it ends or the user interrupts the tool. Returns the exit code.
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
-    let json = options.is_json.then(|| JsonReader::new(&options)).transpose()?;
-    let encoding = match options.format.filter(|_| json.is_none()) {
-        Some(format) => Some(Encoding::new(format, &options.topic, &options.reader).await?),
-        None => None,
+    let json = if options.is_json { Some(JsonReader::new(&options)?) } else { None };
+    let encoding = match options.format {
+        Some(format) if json.is_none() => {
+            Some(Encoding::new(format, &options.topic, &options.reader).await?)
+        }
+        _ => None,
     };
-    let (blocks, read) = mpsc::channel(BLOCKS_AHEAD);
+
+    // Reading standard input blocks, so it gets a thread of its own.
+    let (block_sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
     std::thread::spawn(move || {
         let stdin = std::io::stdin();
         let prompt = stdin.is_terminal();
-        input::read_blocks(stdin.lock(), prompt, |block| blocks.blocking_send(block).is_ok());
+        input::read_blocks(stdin.lock(), prompt, |block| block_sender.blocking_send(block).is_ok());
     });
+
     let mut sending = Sending {
         reader,
         encoding,
@@ -76,13 +81,14 @@ async fn produce(options: Options) -> Result<i32, Exception> {
         producer: options.producer.producer(&options.topic),
         topic: options.topic,
         sync: options.sync,
-        number: 0,
+        line_number: 0,
         failures: 0,
     };
     let mut outcome = tokio::select! {
-        outcome = sending.run(read) => outcome.map(|()| 0),
+        outcome = sending.run(blocks) => outcome.map(|()| 0),
         signal = tool::told_to_end() => Ok(signal),
     };
+
     // Buffered records are still sent. A second interrupt ends the wait for them.
     tokio::select! {
         () = sending.producer.flush() => {}
@@ -103,19 +109,23 @@ fn input_name() -> String {
     file.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string())
 }
 
+/// Turns lines of input into records, and sends them.
 struct Sending {
     reader: LineReader,
     encoding: Option<Encoding>,
     json: Option<JsonReader>,
     producer: Producer<Lengths>,
     topic: String,
+    /// Whether each record is awaited before the next is sent.
     sync: bool,
-    number: usize,
+    /// The number of the current line of input, from 1.
+    line_number: usize,
     /// The number of records that could not be sent.
     failures: usize,
 }
 
 impl Sending {
+    /// Sends the blocks of input until they end. Keeps the producer running in between.
     async fn run(&mut self, mut blocks: mpsc::Receiver<Bytes>) -> Result<(), Exception> {
         loop {
             if self.producer.is_stale() {
@@ -138,12 +148,13 @@ impl Sending {
     /// Sends a block of input lines. An error ends the tool, and the remaining lines are not sent.
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
         for text in input::lines(block) {
-            self.number += 1;
+            self.line_number += 1;
             if self.json.is_some() {
                 self.send_json(text).await?;
                 continue;
             }
-            if self.number == 1 && self.encoding.is_some() {
+
+            if self.line_number == 1 && self.encoding.is_some() {
                 schemas::check_start(text)?;
             }
             let text = match &self.encoding {
@@ -151,13 +162,17 @@ impl Sending {
                 Some(_) => text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text),
                 None => text,
             };
-            let mut line = self.reader.parse(text, self.number)?;
-            let encoded =
-                self.encoding.as_ref().map(|one| one.encode(&line, self.number)).transpose()?;
+            let mut line = self.reader.parse(text, self.line_number)?;
+            let encoded = self
+                .encoding
+                .as_ref()
+                .map(|encoding| encoding.encode(&line, self.line_number))
+                .transpose()?;
             if let Some([key, value]) = &encoded {
                 line.key = key.as_deref();
                 line.value = value.as_deref();
             }
+
             let record = Record {
                 timestamp: Clock::System.now(),
                 key: line.key,
@@ -169,14 +184,17 @@ impl Sending {
         Ok(())
     }
 
+    /// Sends the record that a line of JSON describes. Blank lines are skipped.
     async fn send_json(&mut self, text: &[u8]) -> Result<(), Exception> {
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        let Some(json) = self.json.as_mut().filter(|_| !text.trim_ascii().is_empty()) else {
+        let Some(json) = &mut self.json else { return Ok(()) };
+        if text.trim_ascii().is_empty() {
             return Ok(());
-        };
+        }
+
         let read = json.read(text).await.map_err(|why| {
             let name = input_name();
-            let number = self.number;
+            let number = self.line_number;
             Exception::plain(format!(
                 "{name}, line {number}: {why}\nOnly the lines before it are sent."
             ))
@@ -191,12 +209,14 @@ impl Sending {
         self.send_record(record).await
     }
 
+    /// Hands a record to the producer. A record that fails ends the tool only with `--sync`, or if
+    /// the producer could not be initialised.
     async fn send_record(&mut self, record: Record<'_>) -> Result<(), Exception> {
         let lengths = (record.key.map(<[u8]>::len), record.value.map(<[u8]>::len));
         match self.producer.send(record, lengths).await {
             Err(error @ ProducerError::Uninitialised(_)) => return Err(error.into()),
             Err(error) if self.sync => return Err(Exception::from(error)),
-            Err(error) => self.complain(lengths, &error.into()),
+            Err(error) => self.print_failure(lengths, &error.into()),
             Ok(()) if self.sync => self.wait().await?,
             Ok(()) => {}
         }
@@ -213,12 +233,15 @@ impl Sending {
     fn report(&mut self) {
         while let Some(done) = self.producer.done() {
             if let Err(thrown) = done.outcome.map_err(Exception::from) {
-                done.tags.iter().for_each(|lengths| self.complain(*lengths, &thrown));
+                for lengths in &done.tags {
+                    self.print_failure(*lengths, &thrown);
+                }
             }
         }
     }
 
-    fn complain(&mut self, (key, value): Lengths, thrown: &Exception) {
+    fn print_failure(&mut self, lengths: Lengths, thrown: &Exception) {
+        let (key, value) = lengths;
         self.failures += 1;
         let length = |length: Option<usize>| {
             length.map_or("null".to_owned(), |length| format!("{length} bytes"))

@@ -32,6 +32,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 /// A valid command line.
 pub(super) struct Options {
     pub(super) topic: String,
+    /// The properties that say how lines are read.
     pub(super) reader: Properties,
     /// The format that `--line-reader` names, if records have a schema.
     pub(super) format: Option<Format>,
@@ -58,10 +59,12 @@ pub(super) fn parse(
     if ["keep-timestamps", "allow-masked"].iter().any(|name| given.has(name)) {
         given.require(&["json"])?;
     }
-    Ok(checked(&given, format)?)
+    Ok(read_options(&given, format)?)
 }
 
-fn checked(given: &Given, format: Option<Format>) -> Result<Options, Exception> {
+/// Builds the producer's settings and the reader's properties. `format` is the format that the
+/// tool's name implies, which `--line-reader` overrides.
+fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Exception> {
     let mut producer = tool::properties_given(
         given,
         &["command-config", "producer.config"],
@@ -69,6 +72,7 @@ fn checked(given: &Given, format: Option<Format>) -> Result<Options, Exception> 
     )?;
     let reader =
         tool::properties_given(given, &["reader-config"], &["reader-property", "property"])?;
+
     let defaults: Vec<_> =
         DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none()).collect();
     let mut set = |name: &str, value: &str| producer.push((name.to_owned(), value.to_owned()));
@@ -88,6 +92,7 @@ fn checked(given: &Given, format: Option<Format>) -> Result<Options, Exception> 
         set("compression.type", codec.unwrap_or("gzip"));
     }
     set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
+
     let sync = given.has("sync");
     let format =
         given.value("line-reader")?.and_then(|class| format_of(class, "MessageReader")).or(format);

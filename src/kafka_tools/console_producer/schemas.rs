@@ -27,7 +27,7 @@ pub(super) struct Encoding {
 }
 
 impl Encoding {
-    /// Finds or registers the schemas.
+    /// Finds or registers the schemas for the values of `topic`, and for its keys if they have one.
     pub(super) async fn new(
         format: Format,
         topic: &str,
@@ -64,7 +64,7 @@ impl Encoding {
         let key = line.key.map(|key| match &self.keys {
             Keys::Schema(writer) => writer.encode(key),
             Keys::Text => Ok(key.to_vec()),
-            Keys::Number(size) => whole_number(key, *size),
+            Keys::Number(size) => encode_integer(key, *size),
         });
         let value = line.value.map(|value| self.values.encode(value));
         let wrong = |part: &str, why| {
@@ -90,11 +90,16 @@ pub(super) fn check_start(line: &[u8]) -> Result<(), Exception> {
     }
 }
 
-fn whole_number(text: &[u8], size: usize) -> Result<Vec<u8>, Refusal> {
-    let number = String::from_utf8_lossy(text).trim().parse::<i64>().ok();
-    let number = number.filter(|number| matches!(number >> (size * 8 - 1), 0 | -1));
-    let wrong = || Refusal::invalid(format!("it is not an integer of {size} bytes"));
-    Ok(number.ok_or_else(wrong)?.to_be_bytes()[8 - size..].to_vec())
+/// Encodes a decimal `text` as a signed big-endian integer of `size` bytes.
+fn encode_integer(text: &[u8], size: usize) -> Result<Vec<u8>, Refusal> {
+    let number = String::from_utf8_lossy(text)
+        .trim()
+        .parse::<i64>()
+        .ok()
+        // The number fits if all bits from its sign bit upwards are equal.
+        .filter(|number| matches!(number >> (size * 8 - 1), 0 | -1))
+        .ok_or_else(|| Refusal::invalid(format!("it is not an integer of {size} bytes")))?;
+    Ok(number.to_be_bytes()[8 - size..].to_vec())
 }
 
 fn is_true(properties: &Properties, name: &str) -> bool {
@@ -140,7 +145,7 @@ impl SchemaProperties<'_> {
         }
     }
 
-    /// The schema in the properties, as the registry's interface describes one.
+    /// Returns the schema in the properties, as the JSON that the registry's API uses for a schema.
     fn described(&self) -> Result<Option<Value>, Exception> {
         let Some(text) = self.text("schema")? else { return Ok(None) };
         let mut described = json!({"schema": text, "schemaType": self.format.name()});
@@ -156,6 +161,8 @@ impl SchemaProperties<'_> {
         Ok(Some(described))
     }
 
+    /// Returns the writer for the schema that the properties select, and registers the schema
+    /// unless they forbid that. Without an id or a schema, the subject's latest version is used.
     pub(super) async fn writer(&self, catalog: &Catalog<Registry>) -> Result<Writer, Exception> {
         if self
             .get("schema.id.serializer")
@@ -165,6 +172,7 @@ impl SchemaProperties<'_> {
                 self.wrong("schema.id.serializer", "is not supported: ids are written as a prefix")
             );
         }
+
         let failed = |refusal| {
             let part = self.part.name();
             serialization(format!(
@@ -176,27 +184,32 @@ impl SchemaProperties<'_> {
             |name| property(self.properties, name).is_some() && !is_true(self.properties, name);
         let registers = !is_off("auto.register.schemas") && !is_off("auto.register");
         let normalizes = is_true(self.properties, "normalize.schemas");
-        let id = self.get("schema.id").map(str::parse::<i32>).transpose();
-        let choice =
-            match (id.map_err(|_| self.wrong("schema.id", "must be a number"))?, self.described()?)
-            {
-                _ if !registers && is_true(self.properties, "use.latest.version") => {
-                    Choice::Version(-1)
+        let id = self
+            .get("schema.id")
+            .map(str::parse::<i32>)
+            .transpose()
+            .map_err(|_| self.wrong("schema.id", "must be a number"))?;
+
+        let choice = match (id, self.described()?) {
+            _ if !registers && is_true(self.properties, "use.latest.version") => {
+                Choice::Version(-1)
+            }
+            (Some(id), _) if !registers => Choice::Id(id),
+            (Some(id), _) => {
+                // Fetch the schema with this id, to register it under the topic's subject.
+                let subject = self.part.subject(self.topic);
+                let mut described =
+                    catalog.described(SchemaId::Id(id), &subject).await.map_err(failed)?;
+                let content = ["schema", "schemaType", "references", "metadata", "ruleSet"];
+                if let Some(fields) = described.as_object_mut() {
+                    fields.retain(|name, _| content.contains(&name.as_str()));
                 }
-                (Some(id), _) if !registers => Choice::Id(id),
-                (Some(id), _) => {
-                    let subject = self.part.subject(self.topic);
-                    let mut described =
-                        catalog.described(SchemaId::Id(id), &subject).await.map_err(failed)?;
-                    let content = ["schema", "schemaType", "references", "metadata", "ruleSet"];
-                    if let Some(fields) = described.as_object_mut() {
-                        fields.retain(|name, _| content.contains(&name.as_str()));
-                    }
-                    Choice::Given { described, registers, normalizes }
-                }
-                (None, Some(described)) => Choice::Given { described, registers, normalizes },
-                (None, None) => Choice::Version(-1),
-            };
+                Choice::Given { described, registers, normalizes }
+            }
+            (None, Some(described)) => Choice::Given { described, registers, normalizes },
+            (None, None) => Choice::Version(-1),
+        };
+
         let naming = self.naming()?;
         let message = self.get("schema.full.name");
         catalog.writer((self.topic, self.part), &naming, &choice, message).await.map_err(failed)
@@ -209,10 +222,10 @@ mod tests {
 
     #[test]
     fn numbers_fit_their_size() {
-        assert_eq!(whole_number(b"-2", 2), Ok(vec![0xff, 0xfe]));
-        assert_eq!(whole_number(b" 300", 4), Ok(vec![0, 0, 1, 44]));
-        assert_eq!(whole_number(b"-1", 8), Ok(vec![0xff; 8]));
-        assert!(whole_number(b"32768", 2).is_err() && whole_number(b"one", 8).is_err());
+        assert_eq!(encode_integer(b"-2", 2), Ok(vec![0xff, 0xfe]));
+        assert_eq!(encode_integer(b" 300", 4), Ok(vec![0, 0, 1, 44]));
+        assert_eq!(encode_integer(b"-1", 8), Ok(vec![0xff; 8]));
+        assert!(encode_integer(b"32768", 2).is_err() && encode_integer(b"one", 8).is_err());
     }
 
     #[test]

@@ -19,10 +19,11 @@ use vltava_protocol::wire::messages::offset_delete::{
 use vltava_tools::options::{Exception, Given};
 use vltava_tools::say;
 
+/// Deletes the selected groups, and prints the outcomes.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
-    let mut deletion = Deletion::of("consumer");
+    let mut deletion = Deletion::new("consumer");
     for group in selected_groups(cluster, given).await? {
-        let outcome = delete_one(cluster, &group).await;
+        let outcome = delete_group(cluster, &group).await;
         deletion.add(group, outcome);
     }
     deletion.print();
@@ -31,23 +32,24 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
 }
 
 /// Deletes a group of any type. Retries until the deadline.
-pub(crate) async fn delete_one(cluster: &mut Cluster, group: &str) -> Result<(), Exception> {
+pub(crate) async fn delete_group(cluster: &mut Cluster, group: &str) -> Result<(), Exception> {
     Ok(cluster.retry(async |cluster| groups::delete(cluster, group).await).await?)
 }
 
 pub(super) async fn delete_offsets(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     let named = partitions(cluster, &given.values("topic")).await?;
-    delete_offsets_of(cluster, group, named).await
+    delete_group_offsets(cluster, group, named).await
 }
 
-/// Deletes the offsets of a group in `named`, which has no partitions for a topic that does not exist. Prints the
-/// outcome for each partition.
-pub(crate) async fn delete_offsets_of(
+/// Deletes the offsets of `group` in the partitions `named`, and prints the outcome for each
+/// partition. `named` has `None` for a topic that does not exist.
+pub(crate) async fn delete_group_offsets(
     cluster: &mut Cluster,
     group: String,
     named: BTreeMap<String, Option<Vec<PartitionId>>>,
 ) -> Result<(), Failure> {
+    // The topic, the partition and the error code of each row of the output.
     let mut rows: Vec<(String, String, i16)> = Vec::new();
     let mut topics = Vec::new();
     for (name, partitions) in named {
@@ -65,6 +67,7 @@ pub(crate) async fn delete_offsets_of(
             .collect();
         topics.push(OffsetDeleteRequestTopic { name, partitions, ..Default::default() });
     }
+
     let request = OffsetDeleteRequest { group_id: group.clone(), topics, ..Default::default() };
     // Retry only retriable errors of the whole request; other errors are printed with their partitions.
     let retriable = |answer: &OffsetDeleteResponse| {
@@ -73,23 +76,29 @@ pub(crate) async fn delete_offsets_of(
     };
     let answer =
         cluster.ask_coordinator(CoordinatorKind::Group, &group, &request, retriable).await?;
+
     let mut failed = false;
     if answer.error_code == 0 {
         for topic in answer.topics {
-            for p in topic.partitions {
-                failed |= p.error_code != 0;
-                rows.push((topic.name.clone(), p.partition_index.to_string(), p.error_code));
+            for partition in topic.partitions {
+                failed |= partition.error_code != 0;
+                rows.push((
+                    topic.name.clone(),
+                    partition.partition_index.to_string(),
+                    partition.error_code,
+                ));
             }
         }
     } else {
         // The request as a whole was refused: show its error for each partition.
         for topic in request.topics {
-            for p in topic.partitions {
-                let partition = p.partition_index.to_string();
-                rows.push((topic.name.clone(), partition, answer.error_code));
+            for partition in topic.partitions {
+                let index = partition.partition_index.to_string();
+                rows.push((topic.name.clone(), index, answer.error_code));
             }
         }
     }
+
     match ErrorCode::from_code(answer.error_code) {
         Some(ErrorCode::None) if failed => {
             print_error("Some partitions have failed: see their rows.");
@@ -99,15 +108,17 @@ pub(crate) async fn delete_offsets_of(
         }
         code => print_error(code.unwrap_or(ErrorCode::UnknownServerError).message()),
     }
+
     let status = |code| match ClientError::check(code, None) {
         Ok(()) => "Successful".to_owned(),
         Err(error) => format!("Error: {}", Exception::from(error)),
     };
-    let table = Table::of(&rows)
+    let table = Table::new(&rows)
         .fixed("TOPIC", 15, |(topic, ..)| topic)
         .fixed("PARTITION", 10, |(_, partition, _)| partition)
         .fixed("STATUS", 15, |(.., code)| status(*code));
     say(&format!("\n{}", table.tight().text()));
+
     if rows.iter().any(|(.., code)| *code != 0) {
         vltava_tools::output::note_soft_failure();
     }

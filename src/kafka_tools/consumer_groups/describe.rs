@@ -18,66 +18,69 @@ use vltava_tools::options::{Exception, Given};
 use vltava_tools::tool::{joined, say_json};
 use vltava_tools::{complain, say};
 
+/// Prints the selected groups, in the view that the options ask for. The default is their offsets.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let verbose = given.has("verbose");
     let mut groups = Vec::new();
     for name in selected_groups(cluster, given).await? {
-        let found = describe_group(cluster, &name).await;
-        groups.push(found.map_err(Exception::from)?);
+        groups.push(describe_group(cluster, &name).await.map_err(Exception::from)?);
     }
+
     if given.has("json") {
-        let mut all = Vec::new();
+        let mut described = Vec::new();
         for group in &groups {
-            all.push(whole(cluster, group).await?);
+            described.push(group_json(cluster, group).await?);
         }
-        say_json(all);
+        say_json(described);
         return Ok(());
     }
+
     for group in &groups {
         let text = if given.has("members") {
-            comment(group);
-            members(group, verbose)
+            print_state_note(group);
+            format_members(group, verbose)
         } else if given.has("state") {
-            comment(group);
-            state(group, verbose)
+            print_state_note(group);
+            format_state(group, verbose)
         } else {
             let committed = committed(cluster, &group.name, None).await?;
-            let rows = rows(group, &committed);
+            let rows = partition_rows(group, &committed);
             let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
             let ends = known_ends(cluster, &places).await?;
-            comment(group);
-            offsets(group, &rows, &ends, verbose)
+            print_state_note(group);
+            format_offsets(group, &rows, &ends, verbose)
         };
         say(&text);
     }
     Ok(())
 }
 
-/// All three views of a group, as JSON.
-async fn whole(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
+/// Returns a group's state, members and offsets as JSON.
+async fn group_json(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
     let committed = committed(cluster, &group.name, None).await?;
-    let rows = rows(group, &committed);
+    let rows = partition_rows(group, &committed);
     let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
     let ends = known_ends(cluster, &places).await?;
+
     let offsets = rows.iter().map(|row| {
-        let current = row.committed.map(|it| it.offset);
+        let current = row.committed.map(|committed| committed.offset);
         let end = ends.get(&row.place);
         json!({
             "topic": row.place.topic,
             "partition": row.place.partition,
             "current_offset": current,
             "log_end_offset": end,
-            "lag": end.zip(current).map(|(end, at)| end - at),
-            "member": row.member.map(|it| &it.id),
+            "lag": end.zip(current).map(|(end, current)| end - current),
+            "member": row.member.map(|member| &member.id),
         })
     });
-    let members = group.members.iter().map(|it| {
+    let members = group.members.iter().map(|member| {
         json!({
-            "id": it.id,
-            "instance_id": it.instance_id,
-            "client_id": it.client_id,
-            "host": it.host,
-            "assignment": it.assignment,
+            "id": member.id,
+            "instance_id": member.instance_id,
+            "client_id": member.client_id,
+            "host": member.host,
+            "assignment": member.assignment,
         })
     });
     Ok(json!({
@@ -91,7 +94,7 @@ async fn whole(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
 }
 
 /// Prints a note about a group that is not stable.
-fn comment(group: &Group) {
+fn print_state_note(group: &Group) {
     let name = &group.name;
     match group.state.as_str() {
         "Dead" => complain(&format!("\nConsumer group '{name}' does not exist.\n")),
@@ -108,18 +111,25 @@ struct Row<'a> {
     member: Option<&'a Member>,
 }
 
-fn rows<'a>(group: &'a Group, committed: &'a BTreeMap<TopicPartition, Committed>) -> Vec<Row<'a>> {
+/// Returns a row for each partition of each member, then for each committed offset whose partition
+/// no member has.
+fn partition_rows<'a>(
+    group: &'a Group,
+    committed: &'a BTreeMap<TopicPartition, Committed>,
+) -> Vec<Row<'a>> {
     let row = |place, member| Row { committed: committed.get(&place), place, member };
     let mut rows = Vec::new();
     for member in &group.members {
         rows.extend(member.partitions().map(|place| row(place, Some(member))));
     }
-    let unassigned = |place: &&TopicPartition| !group.members.iter().any(|it| it.owns(place));
+    let unassigned =
+        |place: &&TopicPartition| !group.members.iter().any(|member| member.owns(place));
     rows.extend(committed.keys().filter(unassigned).map(|place| row(place.clone(), None)));
     rows
 }
 
-fn offsets(
+/// Formats the table of offsets and lag. `ends` has the log end offsets that are known.
+fn format_offsets(
     group: &Group,
     rows: &[Row<'_>],
     ends: &BTreeMap<TopicPartition, Offset>,
@@ -128,20 +138,28 @@ fn offsets(
     if rows.is_empty() {
         return String::new();
     }
-    let current = |row: &Row<'_>| row.committed.map(|it| it.offset);
+
+    let current = |row: &Row<'_>| row.committed.map(|committed| committed.offset);
     let end = |row: &Row<'_>| ends.get(&row.place).copied();
-    let epoch = |row: &Row<'_>| row.committed.map(|it| it.leader_epoch).filter(|it| *it >= 0);
-    let table = Table::of(rows)
+    let epoch = |row: &Row<'_>| {
+        row.committed.map(|committed| committed.leader_epoch).filter(|epoch| *epoch >= 0)
+    };
+    let table = Table::new(rows)
         .fit("GROUP", |_| &group.name)
         .fit("TOPIC", |row| &row.place.topic)
         .fixed("PARTITION", 10, |row| row.place.partition)
         .when(verbose, |table| table.fixed("LEADER-EPOCH", 15, |row| or_dash(epoch(row))))
         .fixed("CURRENT-OFFSET", 15, |row| or_dash(current(row)))
         .fixed("LOG-END-OFFSET", 15, |row| or_dash(end(row)))
-        .fixed("LAG", 15, |row| or_dash(end(row).zip(current(row)).map(|(end, at)| end - at)))
-        .fit("CONSUMER-ID", |row| or_dash(row.member.map(|it| &it.id)))
-        .fit("HOST", |row| or_dash(row.member.map(|it| &it.host)));
-    format!("\n{}", table.last("CLIENT-ID", |row| or_dash(row.member.map(|it| &it.client_id))))
+        .fixed("LAG", 15, |row| {
+            or_dash(end(row).zip(current(row)).map(|(end, current)| end - current))
+        })
+        .fit("CONSUMER-ID", |row| or_dash(row.member.map(|member| &member.id)))
+        .fit("HOST", |row| or_dash(row.member.map(|member| &member.host)));
+    format!(
+        "\n{}",
+        table.last("CLIENT-ID", |row| or_dash(row.member.map(|member| &member.client_id)))
+    )
 }
 
 /// An assignment as `a:0,1;b:2`, or `-` if it is empty.
@@ -149,37 +167,39 @@ fn assignment(assignment: &Assignment) -> String {
     let topics: Vec<_> = assignment
         .iter()
         .filter(|(_, partitions)| !partitions.is_empty())
-        .map(|(topic, all)| format!("{topic}:{}", joined(all)))
+        .map(|(topic, partitions)| format!("{topic}:{}", joined(partitions)))
         .collect();
     if topics.is_empty() { "-".to_owned() } else { topics.join(";") }
 }
 
-fn members(group: &Group, verbose: bool) -> String {
+fn format_members(group: &Group, verbose: bool) -> String {
     let with_instance = group.members.iter().any(|member| member.instance_id.is_some());
-    let table = Table::of(&group.members)
+    let table = Table::new(&group.members)
         .fit("GROUP", |_| &group.name)
-        .fit("CONSUMER-ID", |it| &it.id)
+        .fit("CONSUMER-ID", |member| &member.id)
         .when(with_instance, |table| {
-            table.at_least("GROUP-INSTANCE-ID", 17, |it| or_dash(it.instance_id.as_ref()))
+            table.at_least("GROUP-INSTANCE-ID", 17, |member| or_dash(member.instance_id.as_ref()))
         })
-        .fit("HOST", |it| &it.host)
-        .fit("CLIENT-ID", |it| &it.client_id)
-        .fixed("#PARTITIONS", 15, |it| it.assignment.values().map(Vec::len).sum::<usize>())
+        .fit("HOST", |member| &member.host)
+        .fit("CLIENT-ID", |member| &member.client_id)
+        .fixed("#PARTITIONS", 15, |member| member.assignment.values().map(Vec::len).sum::<usize>())
         .when(verbose, |table| {
             table
-                .fixed("CURRENT-EPOCH", 15, |it| or_dash(it.epoch))
-                .fixed("CURRENT-ASSIGNMENT", 20, |it| assignment(&it.assignment))
+                .fixed("CURRENT-EPOCH", 15, |member| or_dash(member.epoch))
+                .fixed("CURRENT-ASSIGNMENT", 20, |member| assignment(&member.assignment))
                 .fixed("TARGET-EPOCH", 15, |_| or_dash(group.epochs.map(|(_, target)| target)))
-                .fixed("TARGET-ASSIGNMENT", 20, |it| or_dash(it.target.as_ref().map(assignment)))
+                .fixed("TARGET-ASSIGNMENT", 20, |member| {
+                    or_dash(member.target.as_ref().map(assignment))
+                })
                 .tight()
         });
     format!("\n{}", table.text())
 }
 
-fn state(group: &Group, verbose: bool) -> String {
+fn format_state(group: &Group, verbose: bool) -> String {
     let Node { id, host, port } = &group.coordinator;
     let (epoch, target) = group.epochs.unzip();
-    let table = Table::of(&[()])
+    let table = Table::new(&[()])
         .fit("GROUP", |()| &group.name)
         .at_least("COORDINATOR (ID)", 25, |()| format!("{host}:{port}  ({id})"))
         .fixed("ASSIGNMENT-STRATEGY", 20, |()| {

@@ -14,7 +14,7 @@ pub(super) struct Listed {
 
 /// Every consumer group, sorted by name.
 pub(super) async fn list_groups(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
-    let of_consumers = |group: ListedGroup| {
+    let as_consumer_group = |group: ListedGroup| {
         let kind = match group.group_type.to_ascii_lowercase().as_str() {
             "" | "classic" if ["", "consumer"].contains(&group.protocol_type.as_str()) => "Classic",
             "consumer" => "Consumer",
@@ -22,7 +22,7 @@ pub(super) async fn list_groups(cluster: &mut Cluster) -> Result<Vec<Listed>, Cl
         };
         Some(Listed { name: group.group_id, kind: kind.to_owned(), state: group.group_state })
     };
-    Ok(every_group(cluster).await?.into_iter().filter_map(of_consumers).collect())
+    Ok(every_group(cluster).await?.into_iter().filter_map(as_consumer_group).collect())
 }
 
 /// The groups named by `--group`, or all groups.

@@ -22,6 +22,7 @@ const STATES: [&str; 7] = [
 ];
 const TYPES: [&str; 2] = ["Classic", "Consumer"];
 
+/// Prints the names of the groups that pass the filters, with the columns that the options add.
 pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let states = filter(given, "state", "state", "states", &STATES)?;
     let types = filter(given, "type", "types", "types", &TYPES)?;
@@ -30,11 +31,16 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
         states.as_ref().is_none_or(|states| states.contains(&group.state))
             && types.as_ref().is_none_or(|types| types.contains(&group.kind))
     });
+
     if given.has("json") {
-        let all = groups.iter();
-        tool::say_json(all.map(|it| json!({"name": it.name, "type": it.kind, "state": it.state})));
+        tool::say_json(
+            groups
+                .iter()
+                .map(|group| json!({"name": group.name, "type": group.kind, "state": group.state})),
+        );
         return Ok(());
     }
+
     let with_state = given.has("state");
     let with_type = given.has("type");
     if !with_state && !with_type {
@@ -42,7 +48,8 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
         say(&names.concat());
         return Ok(());
     }
-    let table = Table::of(&groups)
+
+    let table = Table::new(&groups)
         .at_least("GROUP", 25, |group| &group.name)
         .when(with_type, |table| table.fixed("TYPE", 20, |group| &group.kind))
         .when(with_state, |table| table.fixed("STATE", 20, |group| &group.state));
@@ -50,25 +57,26 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
     Ok(())
 }
 
-/// The values of a filter in Kafka's spelling; none if the filter is not given.
+/// Reads the comma-separated values of `option`, and returns them spelled as in `valid`. Returns
+/// `None` if no value is given. `list` and `plural` are Kafka's words for them in the error.
 pub(crate) fn filter(
     given: &Given,
     option: &str,
     list: &str,
     plural: &str,
-    known: &[&str],
+    valid: &[&str],
 ) -> Result<Option<Vec<String>>, Failure> {
     let Some(text) = given.value(option)?.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let find = |name: &str| known.iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
-    let found: Option<Vec<_>> = java::split(text, ',')
+    let find = |name: &str| valid.iter().find(|value| value.eq_ignore_ascii_case(name.trim()));
+    let values: Option<Vec<_>> = java::split(text, ',')
         .into_iter()
         .map(|name| find(name).map(|name| (*name).to_owned()))
         .collect();
-    match found {
-        Some(found) => Ok(Some(found)),
+    match values {
+        Some(values) => Ok(Some(values)),
         None => Err(Failure::Usage(format!(
             "Invalid {list} list '{text}'. Valid {plural} are: {}",
-            known.join(", ")
+            valid.join(", ")
         ))),
     }
 }

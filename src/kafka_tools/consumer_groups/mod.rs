@@ -30,6 +30,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     if action == "validate-regex" {
         return validate(&given);
     }
+
     let done = execute(&given, async |cluster| match action {
         "list" => list::list(cluster, &given).await,
         "describe" => describe::describe(cluster, &given).await,
@@ -46,7 +47,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
-/// Runs `work` on the cluster that the command line of a tool for groups names, with its time limit for retries.
+/// Connects a tool for groups to the cluster that its command line names, and runs `work`.
+/// `--timeout` limits the retries.
 pub(crate) fn execute<T>(
     given: &Given,
     work: impl AsyncFnOnce(&mut Cluster) -> Result<T, Failure>,
@@ -59,9 +61,9 @@ pub(crate) fn execute<T>(
 
 /// The reason why an action failed.
 pub(crate) enum Failure {
-    /// An error after which Kafka's tools for consumer and share groups end with 0.
+    /// An error after which Kafka's tools for consumer and share groups exit with 0.
     Thrown(Exception),
-    /// An error after which they end with 1.
+    /// An error after which these tools exit with 1.
     Fatal(Exception),
     Usage(String),
 }
@@ -86,6 +88,7 @@ impl<E: Into<Exception>> From<E> for Failure {
     }
 }
 
+/// Prints whether the expression of `--validate-regex` is valid. Returns the exit code.
 fn validate(given: &Given) -> i32 {
     let pattern = given.values("validate-regex").concat();
     let compiled = re2::compile(&pattern);

@@ -21,7 +21,7 @@ pub(crate) const SCENARIOS: [&str; 8] = [
 const NOTHING_DONE: &str = "WARN: This is only a plan. Add --execute to store the offsets, or --dry-run to silence \
      this warning.\n";
 
-/// Parses and checks a command line. Returns its action too.
+/// Parses and checks a command line. Returns the name of its action, and its options.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Given), Stop> {
     let given = usage.parse_some(args)?;
     check_available(&given)?;
@@ -29,6 +29,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Giv
     if has("validate-regex") && ACTIONS.iter().filter(|name| has(name)).count() == 1 {
         return Ok(("validate-regex", given));
     }
+
     given.require(&["bootstrap-server"])?;
     if has("describe") {
         check_describe(&given, &["members", "offsets", "state"])?;
@@ -44,6 +45,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Giv
     if has("reset-offsets") {
         check_reset(&given)?;
     }
+
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("all-groups", &["delete-offsets", "list"])?;
     given.exclude("topic", &["describe", "delete", "list"])?;
@@ -146,9 +148,9 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
     if SCENARIOS.iter().any(|scenario| given.has(scenario)) {
         return Ok(());
     }
-    let all = listed(&SCENARIOS);
+    let scenarios = listed(&SCENARIOS);
     usage_error(&format!(
-        "Option '[reset-offsets]' requires one of the following scenarios: [{all}]"
+        "Option '[reset-offsets]' requires one of the following scenarios: [{scenarios}]"
     ))
 }
 

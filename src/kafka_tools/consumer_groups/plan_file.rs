@@ -25,30 +25,36 @@ pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Off
     })
 }
 
+/// Parses the text of a file into the offsets of each group.
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
     // Skip lines that have only separators: spreadsheets write empty rows that way.
     let has_values =
         |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
     let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
-    // No topic has these characters, and a line with a group has a comma.
-    if let Some(line) =
-        lines.iter().find(|it| !it.contains(',') && it.trim().contains([';', '\t', '|', ' ', ':']))
+    // Detect another separator than the comma. No topic name has these characters, and a line with
+    // a group always has a comma.
+    if let Some(line) = lines
+        .iter()
+        .find(|line| !line.contains(',') && line.trim().contains([';', '\t', '|', ' ', ':']))
     {
-        return Err(unreadable(format!(
+        return Err(Exception::plain(format!(
             "The line '{line}' needs commas between its values: TOPIC,PARTITION,OFFSET."
         )));
     }
-    let mismatch = lines.first().and_then(|first| record(first, false).err());
+
+    // There is no header, so the file has a group column if its first line cannot be read without.
+    let mismatch = lines.first().and_then(|first| parse_line(first, false).err());
     let has_group = mismatch.is_some() || groups.len() != 1;
+
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for line in lines {
-        let (group, partition, offset) = record(line, has_group)?;
+        let (group, partition, offset) = parse_line(line, has_group)?;
         if offset < 0 {
             // Refuse negative offsets: other tools write −1 for "none", which, once clamped, would make the group read
             // everything again.
             return Err(Exception::plain(NEGATIVE));
         }
-        if cells(line)?.len() < 3 + usize::from(has_group) {
+        if split_cells(line)?.len() < 3 + usize::from(has_group) {
             complain(&format!("Warning: using 0 for the missing numbers in line '{line}'\n"));
         }
         let group = group.or_else(|| groups.first().cloned()).unwrap_or_default();
@@ -63,19 +69,21 @@ struct Cell {
     column: usize,
 }
 
-/// The group of a line, if it has one, the partition and the offset. Missing trailing numbers are 0.
-fn record(
+/// Parses a line into its group if `has_group`, its partition and its offset. Missing trailing
+/// numbers are 0.
+fn parse_line(
     line: &str,
     has_group: bool,
 ) -> Result<(Option<String>, TopicPartition, Offset), Exception> {
-    let cells = cells(line)?;
+    let cells = split_cells(line)?;
     let first = usize::from(has_group);
-    let text = |at: usize| cells.get(at).map(|cell| cell.text.clone()).unwrap_or_default();
+    let text = |index: usize| cells.get(index).map(|cell| cell.text.clone()).unwrap_or_default();
     let not_a_number = |Cell { text, column }: &Cell, field: &str| {
         Exception::plain(format!(
             "The {field} '{text}' in column {column} of '{line}' is not a whole number."
         ))
     };
+
     let partition: PartitionId = match cells.get(first + 1) {
         Some(cell) => {
             java::parse_integer(cell.text.trim()).ok_or_else(|| not_a_number(cell, "partition"))?
@@ -88,13 +96,15 @@ fn record(
         }
         None => 0,
     };
+
     match cells.get(first + 3..) {
         // Allow a trailing separator, which spreadsheets write.
         None | Some([]) => {}
         Some([blank]) if blank.text.trim().is_empty() => {}
         Some([extra, ..]) => {
-            let (most, Cell { text, column }) = (first + 3, extra);
-            return Err(unreadable(format!(
+            let most = first + 3;
+            let Cell { text, column } = extra;
+            return Err(Exception::plain(format!(
                 "A line has at most {most} values, but '{line}' has '{text}' in column {column}."
             )));
         }
@@ -102,42 +112,43 @@ fn record(
     Ok((has_group.then(|| text(0)), TopicPartition::new(text(first), partition), offset))
 }
 
-/// The values of a line, without their quotes and the spaces around them.
-fn cells(line: &str) -> Result<Vec<Cell>, Exception> {
+/// Splits a line into its values, without their quotes and the spaces around them.
+fn split_cells(line: &str) -> Result<Vec<Cell>, Exception> {
     let mut cells = Vec::new();
     let mut rest = Some(line);
     while let Some(cell) = rest {
         let column = line.chars().count() - cell.chars().count() + 1;
         let Some(mut quoted) = cell.trim_start().strip_prefix('"') else {
-            let (text, behind) = cell.split_once(',').map_or((cell, None), |(t, b)| (t, Some(b)));
+            let (text, behind) = match cell.split_once(',') {
+                Some((text, behind)) => (text, Some(behind)),
+                None => (cell, None),
+            };
             cells.push(Cell { text: text.trim().to_owned(), column });
             rest = behind;
             continue;
         };
+
         let mut text = String::new();
         // A quote within quotes is doubled.
         let behind = loop {
             let Some((part, behind)) = quoted.split_once('"') else {
-                return Err(unreadable(format!("Missing closing quote in line '{line}'")));
+                return Err(Exception::plain(format!("Missing closing quote in line '{line}'")));
             };
             text.push_str(part);
             let Some(more) = behind.strip_prefix('"') else { break behind.trim_start() };
             text.push('"');
             quoted = more;
         };
+
         cells.push(Cell { text, column });
         rest = behind.strip_prefix(',');
         if rest.is_none() && !behind.is_empty() {
-            return Err(unreadable(format!(
+            return Err(Exception::plain(format!(
                 "Expected a comma after the closing quote in line '{line}'"
             )));
         }
     }
     Ok(cells)
-}
-
-fn unreadable(message: String) -> Exception {
-    Exception::plain(message)
 }
 
 /// A line for a partition's offset, with the group's name where there is one.
@@ -146,7 +157,7 @@ pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: Offs
     format!("{group}{},{},{offset}\n", quoted(&partition.topic), partition.partition)
 }
 
-/// A value in quotes, where Kafka's CSV writer quotes it.
+/// Puts a value in quotes if Kafka's CSV writer would.
 fn quoted(text: &str) -> String {
     // Separators, quotes, spaces and line ends sort before `-`.
     if text.chars().all(|letter| letter >= '-') && text.encode_utf16().count() <= UNQUOTED_MAX {
@@ -187,7 +198,7 @@ mod tests {
 
     #[test]
     fn invalid_lines_are_reported() {
-        let mismatch = |line| record(line, false).expect_err("it has a group").message;
+        let mismatch = |line| parse_line(line, false).expect_err("it has a group").message;
         assert_eq!(
             mismatch("g,t,0,3"),
             "The partition 't' in column 3 of 'g,t,0,3' is not a whole number."
@@ -221,7 +232,7 @@ mod tests {
         ] {
             let partition = TopicPartition::new(topic, 0);
             assert_eq!(line(group, &partition, 4), written);
-            let read = record(written.trim_end(), group.is_some()).expect("it can be read");
+            let read = parse_line(written.trim_end(), group.is_some()).expect("it can be read");
             assert_eq!(read, (group.map(str::to_owned), partition, 4));
         }
     }

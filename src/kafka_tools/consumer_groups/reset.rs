@@ -23,20 +23,23 @@ use vltava_tools::{say, time};
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 
+/// Plans new offsets for the selected groups and prints them. With `--execute` they are committed.
+/// A group that has members gets an error message and an empty plan.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let groups = selected_groups(cluster, given).await?;
     let file = match given.value("from-file")? {
         Some(path) => Some(plan_file::read(path, &groups)?),
         None => None,
     };
+
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for group in &groups {
         match describe_group(cluster, group).await {
-            Ok(found) if !matches!(&*found.state, "Empty" | "Dead") => {
+            Ok(described) if !matches!(&*described.state, "Empty" | "Dead") => {
                 print_error(&format!(
                     "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}. \
                      Stop its consumers first: --describe --members lists them.",
-                    found.state
+                    described.state
                 ));
                 planned.insert(group.clone(), Offsets::new());
                 continue;
@@ -46,6 +49,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             }
             _ => {}
         }
+
         let offsets = match &file {
             Some(file) => match file.get(group) {
                 Some(wanted) => within_range(cluster, wanted.clone()).await?,
@@ -55,23 +59,26 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
                 }
             },
             None => {
-                let partitions = partitions(cluster, given, group).await?;
+                let partitions = selected_partitions(cluster, given, group).await?;
                 let current = if given.has("shift-by") || given.has("to-current") {
                     committed(cluster, group, Some(&partitions)).await?
                 } else {
                     BTreeMap::new()
                 };
-                let current = current.into_iter().map(|(place, known)| (place, known.offset));
+                let current =
+                    current.into_iter().map(|(place, committed)| (place, committed.offset));
                 plan(cluster, given, partitions, &current.collect_map()).await?
             }
         };
         planned.insert(group.clone(), offsets);
     }
+
     if given.has("execute") {
         for (group, offsets) in planned.iter().filter(|(_, offsets)| !offsets.is_empty()) {
             commit(cluster, group, &Committer::default(), offsets).await?;
         }
     }
+
     let text = if given.has("export") {
         exported(&planned, given.values("group").len() != 1)
     } else {
@@ -84,7 +91,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     Ok(())
 }
 
-/// The offsets that the options choose for `partitions`. `current` holds the group's committed offsets.
+/// Returns the offsets that the options choose for `partitions`. `current` holds the group's
+/// committed offsets.
 pub(crate) async fn plan(
     cluster: &mut Cluster,
     given: &Given,
@@ -101,9 +109,10 @@ pub(crate) async fn plan(
         let wanted = partitions.into_iter().map(|partition| (partition, offset)).collect_map();
         return within_range(cluster, wanted).await;
     }
+
     if let Some(text) = given.value("to-datetime")? {
         let time = datetime(text)?;
-        return at_time(cluster, &partitions, time).await;
+        return offsets_from_time(cluster, &partitions, time).await;
     }
     if let Some(text) = given.value("by-duration")? {
         let wrong =
@@ -111,26 +120,29 @@ pub(crate) async fn plan(
         let ago = java::parse_duration(text)
             .or_else(|| vltava_protocol::text::parse_span(text))
             .ok_or_else(|| Exception::plain(wrong()))?;
-        return at_time(cluster, &partitions, Clock::System.now().saturating_sub(ago)).await;
+        return offsets_from_time(cluster, &partitions, Clock::System.now().saturating_sub(ago))
+            .await;
     }
+
     if let Some(by) = given.number::<i64>("shift-by")? {
         let mut wanted = Offsets::new();
         for partition in partitions {
-            let Some(known) = current.get(&partition) else {
+            let Some(committed) = current.get(&partition) else {
                 return Err(Failure::Usage(format!(
                     "--shift-by needs a committed offset, and {}-{} has none",
                     partition.topic, partition.partition
                 )));
             };
-            wanted.insert(partition, known.saturating_add(by));
+            wanted.insert(partition, committed.saturating_add(by));
         }
         return within_range(cluster, wanted).await;
     }
+
     // `--to-current`: partitions without a committed offset start at their end.
-    let (known, new): (Vec<_>, Vec<_>) =
+    let (with_offset, without_offset): (Vec<_>, Vec<_>) =
         partitions.into_iter().partition(|partition| current.contains_key(partition));
-    let mut offsets = end_offsets(cluster, &new).await?;
-    for partition in known {
+    let mut offsets = end_offsets(cluster, &without_offset).await?;
+    for partition in with_offset {
         if let Some(offset) = current.get(&partition) {
             offsets.insert(partition, *offset);
         }
@@ -145,8 +157,8 @@ fn datetime(text: &str) -> Result<Millis, Exception> {
     })
 }
 
-/// The partitions given by `--topic` or `--all-topics`.
-async fn partitions(
+/// Returns the partitions given by `--topic` or `--all-topics`.
+async fn selected_partitions(
     cluster: &mut Cluster,
     given: &Given,
     group: &str,
@@ -160,8 +172,8 @@ async fn partitions(
     existing_partitions(cluster, &given.values("topic")).await
 }
 
-/// The first offset at or after a time, or the end of the partition if there is none.
-async fn at_time(
+/// Returns each partition's first offset at or after `time`, or its end if there is none.
+async fn offsets_from_time(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
     time: Millis,
@@ -192,7 +204,7 @@ pub(crate) async fn within_range(
         let begin = begins.get(partition).copied().unwrap_or(0);
         // The start offset may exceed the end offset read earlier: retention continues between the two requests.
         let end = ends.get(partition).copied().unwrap_or(*offset).max(begin);
-        if let Some((bound, why)) = beyond(partition, *offset, (begin, end)) {
+        if let Some((bound, why)) = beyond(partition, *offset, begin, end) {
             vltava_tools::output::warn(&why);
             *offset = bound;
         }
@@ -200,18 +212,22 @@ pub(crate) async fn within_range(
     Ok(wanted)
 }
 
-/// For an offset outside of a range: the nearest one within it, and Kafka's warning. None for an offset within it.
+/// Returns the nearest offset within `begin..=end` and Kafka's warning, or `None` if `offset` is
+/// within that range already.
 fn beyond(
     partition: &TopicPartition,
     offset: Offset,
-    (begin, end): (Offset, Offset),
+    begin: Offset,
+    end: Offset,
 ) -> Option<(Offset, String)> {
-    let (is, bound) = match offset {
-        _ if offset > end => ("beyond the end", end),
-        _ if offset < begin => ("before the first", begin),
-        _ => return None,
+    let (relation, bound) = if offset > end {
+        ("beyond the end", end)
+    } else if offset < begin {
+        ("before the first", begin)
+    } else {
+        return None;
     };
-    let why = format!("Offset {offset} is {is} offset of {partition}, so {bound} is taken");
+    let why = format!("Offset {offset} is {relation} offset of {partition}, so {bound} is taken");
     Some((bound, why))
 }
 
@@ -241,12 +257,12 @@ pub(crate) fn exported(planned: &BTreeMap<String, Offsets>, with_groups: bool) -
 pub(crate) fn table(planned: &BTreeMap<String, Offsets>) -> String {
     let rows: Vec<_> = planned
         .iter()
-        .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
+        .flat_map(|(group, offsets)| in_order(offsets).map(move |entry| (group, entry)))
         .collect();
     // A group without offsets gets no row, but its name still counts for the column width.
-    let names = planned.keys().map(|group| group.chars().count()).fold(WIDTH_MIN, usize::max);
-    let table = Table::of(&rows)
-        .fixed("GROUP", names, |(group, _)| group)
+    let group_width = planned.keys().map(|group| group.chars().count()).fold(WIDTH_MIN, usize::max);
+    let table = Table::new(&rows)
+        .fixed("GROUP", group_width, |(group, _)| group)
         .fit("TOPIC", |(_, (place, _))| &place.topic)
         .fixed("PARTITION", 10, |(_, (place, _))| place.partition);
     format!("\n{}", table.last("NEW-OFFSET", |(_, (_, offset))| offset))
@@ -263,7 +279,7 @@ mod tests {
 
     #[test]
     fn offsets_beyond_a_partition_are_clamped_with_a_warning() {
-        let told = |offset| beyond(&TopicPartition::new("t", 0), offset, (5, 9));
+        let told = |offset| beyond(&TopicPartition::new("t", 0), offset, 5, 9);
         assert_eq!((told(5), told(9)), (None, None));
         let (bound, why) = told(4).expect("it was deleted");
         assert!(bound == 5 && why.starts_with("Offset 4 is before the first"), "{why}");

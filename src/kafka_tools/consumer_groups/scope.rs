@@ -34,12 +34,13 @@ fn parse(text: &str) -> Result<(String, Option<Vec<PartitionId>>), Failure> {
     Ok((topic.to_owned(), Some(partitions?)))
 }
 
-/// The partitions given by `--topic`, by topic; none for a topic that does not exist.
+/// Returns the partitions that the values of `--topic` name, by topic. A topic that is named
+/// without partitions gets all of its partitions, or `None` if it does not exist.
 pub(crate) async fn partitions(
     cluster: &mut Cluster,
     topics: &[&str],
 ) -> Result<BTreeMap<String, Option<Vec<PartitionId>>>, Failure> {
-    let mut found = BTreeMap::new();
+    let mut by_topic = BTreeMap::new();
     for text in topics {
         let (topic, wanted) = parse(text)?;
         let answer = cluster.metadata(Some(std::slice::from_ref(&topic)), false).await?;
@@ -47,16 +48,16 @@ pub(crate) async fn partitions(
         let partitions = match (existing, wanted) {
             (_, Some(wanted)) => Some(wanted),
             (Some(existing), None) => {
-                let mut all: Vec<_> =
-                    existing.partitions.iter().map(|p| p.partition_index).collect();
-                all.sort_unstable();
-                Some(all)
+                let mut indexes: Vec<_> =
+                    existing.partitions.iter().map(|partition| partition.partition_index).collect();
+                indexes.sort_unstable();
+                Some(indexes)
             }
             (None, None) => None,
         };
-        found.insert(topic, partitions);
+        by_topic.insert(topic, partitions);
     }
-    Ok(found)
+    Ok(by_topic)
 }
 
 /// The partitions given by `--topic`. All of them must exist.
@@ -70,7 +71,7 @@ pub(crate) async fn existing_partitions(
         let missing = || Exception::new(&class, ErrorCode::UnknownTopicOrPartition.message());
         let partitions = partitions.ok_or_else(missing)?;
         topic_partitions
-            .extend(partitions.into_iter().map(|p| TopicPartition::new(topic.clone(), p)));
+            .extend(partitions.into_iter().map(|index| TopicPartition::new(topic.clone(), index)));
     }
     check_known(cluster, &topic_partitions)?;
     Ok(topic_partitions)
@@ -107,11 +108,12 @@ fn check_leaders(cluster: &Cluster, partitions: &[TopicPartition]) -> Result<(),
     let is_led = |partition: &TopicPartition| {
         cluster.leader(&partition.topic, partition.partition).is_some()
     };
-    let lacks = |partition: &TopicPartition| cluster.has(partition) && !is_led(partition);
-    refuse(partitions, lacks, ErrorCode::LeaderNotAvailable, "have no leader")
+    let lacks_leader = |partition: &TopicPartition| cluster.has(partition) && !is_led(partition);
+    refuse(partitions, lacks_leader, ErrorCode::LeaderNotAvailable, "have no leader")
 }
 
-/// An error that lists the partitions for which `is_wrong` holds, if there are any.
+/// Fails with `code` if `is_wrong` holds for any partition. The message lists these partitions,
+/// followed by `what`.
 fn refuse(
     partitions: &[TopicPartition],
     is_wrong: impl Fn(&TopicPartition) -> bool,
@@ -152,7 +154,8 @@ async fn check_topics(
     Ok(())
 }
 
-/// The offset of each partition at one time. Retries until the deadline.
+/// Looks up the offset of each partition at `time`. Partitions that fail with a retriable error
+/// are tried again until the deadline.
 pub(crate) async fn offsets_at(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
@@ -162,16 +165,13 @@ pub(crate) async fn offsets_at(
         partitions.iter().map(|partition| (partition.clone(), time)).collect_map();
     let mut offsets = Offsets::new();
     let mut pause = Pause::until(cluster.deadline());
-    loop {
-        if times.is_empty() {
-            break;
-        }
+    while !times.is_empty() {
         check_topics(cluster, partitions).await?;
-        let found = match list_offsets(cluster, &times, 0).await {
+        let listed = match list_offsets(cluster, &times, 0).await {
             Err(error) if error.is_retriable() => BTreeMap::new(),
-            found => found?,
+            listed => listed?,
         };
-        for (partition, offset) in found {
+        for (partition, offset) in listed {
             match offset {
                 Ok(offset) => {
                     times.remove(&partition);

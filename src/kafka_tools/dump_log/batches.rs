@@ -18,9 +18,11 @@ use vltava_protocol::wire::records::{
 use vltava_tools::key_file::{self, vault_settings};
 use vltava_tools::progress::Progress;
 
-/// The bytes of a batch up to its format version; its size is among them.
+/// The number of bytes of a batch up to and including its format version. They include its length.
 const FRONT: u64 = 17;
+/// The bytes of a batch that its length does not count: the base offset and the length itself.
 const LOG_OVERHEAD: u64 = 12;
+/// The smallest length that Kafka accepts, which is that of an empty record in format 0.
 const RECORD_OVERHEAD: i32 = 14;
 /// The limit for the decompressed records of one batch.
 pub(super) const UNPACKED_MAX: usize = i32::MAX as usize;
@@ -56,7 +58,7 @@ impl<'f> LogFile<'f> {
         Ok(())
     }
 
-    /// The bytes of the batch at `position`; none if no whole batch is left.
+    /// Reads the bytes of the batch at `position`. Returns `None` if no whole batch is left.
     pub(super) fn read(&self, position: u64) -> Result<Option<Vec<u8>>, Failure> {
         if position.saturating_add(FRONT) >= self.end {
             return Ok(None);
@@ -64,13 +66,15 @@ impl<'f> LogFile<'f> {
         let mut front = [0; FRONT as usize];
         self.file.read_exact_at(&mut front, position).map_err(|error| self.unreadable(&error))?;
         let length = i32::from_be_bytes([front[8], front[9], front[10], front[11]]);
-        let Some(length) = u64::try_from(length).ok().filter(|_| length >= RECORD_OVERHEAD) else {
+        if length < RECORD_OVERHEAD {
             let what = format!(
                 "A length of {length} bytes is too short for any record, which needs {RECORD_OVERHEAD}"
             );
             let message = format!("{what} in file {}.", self.path.display());
             return Err(exception(message));
-        };
+        }
+
+        let length = u64::from(length.unsigned_abs());
         if position + LOG_OVERHEAD + length > self.end {
             return Ok(None);
         }
@@ -111,9 +115,10 @@ impl Dump<'_> {
             let message = format!("There is no decoder {class}: no Java class is loaded.");
             return Err(exception(message));
         }
-        self.head(file)?;
+        self.print_heading(file)?;
         let log = LogFile::open(file, u64::try_from(max_bytes).unwrap_or(0))?;
         let keys = self.keys(file)?;
+
         let mut position = 0;
         let mut last_offset = -1;
         let mut progress = Progress::beside_output("KiB", log.size / 1024);
@@ -121,20 +126,20 @@ impl Dump<'_> {
             let batch = batch(&bytes)?;
             writeln!(self.out, "{}", describe(&batch, position)?)?;
             if self.options.deep_iteration || self.options.print_data_log {
-                match decrypted(&batch, keys.as_ref())? {
-                    _ if !is_encrypted(batch.header()) => {
-                        self.records(&batch, file, &mut last_offset)?;
-                    }
-                    Some(plain) => self.records(&self::batch(&plain)?, file, &mut last_offset)?,
-                    None => {
-                        writeln!(self.out, "| encrypted: --encryption-keys FILE shows the records")?
-                    }
+                if !is_encrypted(batch.header()) {
+                    self.print_records(&batch, file, &mut last_offset)?;
+                } else if let Some(keys) = &keys {
+                    let plain = keys.decrypt(&batch).map_err(exception)?;
+                    self.print_records(&self::batch(&plain)?, file, &mut last_offset)?;
+                } else {
+                    writeln!(self.out, "| encrypted: --encryption-keys FILE shows the records")?;
                 }
             }
             position += bytes.len() as u64;
             progress.at(position / 1024);
         }
         progress.end();
+
         if max_bytes == i32::MAX && log.size > position {
             let trailing = log.size - position;
             writeln!(self.out, "Found {trailing} invalid bytes at the end of {}", file_name(file))?;
@@ -142,7 +147,7 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// The data keys beside `file`, if the options name the master keys.
+    /// Opens the data keys in the directory of `file`, if the options name the master keys.
     fn keys(&self, file: &Path) -> Result<Option<KeyReader>, Failure> {
         let Some(path) = &self.options.encryption_keys else { return Ok(None) };
         let masters = key_file::open(path, || vault_settings(self.options.vault_config.as_deref()))
@@ -152,7 +157,8 @@ impl Dump<'_> {
         Ok(KeyReader::open(dir, MasterKeys::of(masters)))
     }
 
-    fn head(&mut self, file: &Path) -> Result<(), Failure> {
+    /// Prints the line before the batches, which depends on the kind of file.
+    fn print_heading(&mut self, file: &Path) -> Result<(), Failure> {
         let name = file_name(file);
         if name.starts_with(vltava_log::journal::KEPT) {
             writeln!(self.out, "Batches from a journal")?;
@@ -167,7 +173,9 @@ impl Dump<'_> {
         Ok(())
     }
 
-    fn records(
+    /// Prints the records of a batch, or for a reference the place of the records in an object.
+    /// `last_offset` is the offset of the previous record, by which gaps are noticed.
+    fn print_records(
         &mut self,
         batch: &Batch<'_>,
         file: &Path,
@@ -183,6 +191,7 @@ impl Dump<'_> {
             )?;
             return Ok(());
         }
+
         let payload = batch.payload(UNPACKED_MAX).map_err(failure)?;
         for record in payload.records() {
             let record = record.map_err(failure)?;
@@ -190,6 +199,7 @@ impl Dump<'_> {
                 complain(&mut self.complaints.gaps, file, (*last_offset, record.offset));
             }
             *last_offset = record.offset;
+
             let mut line = String::new();
             if !self.options.skip_record_metadata {
                 line = describe_record(batch.header(), &record)?;
@@ -197,6 +207,8 @@ impl Dump<'_> {
             if self.options.print_data_log && !batch.header().is_control() {
                 let mut prefix = if self.options.skip_record_metadata { "| " } else { " " };
                 let printed = decoders::print(self.options.decoder, &record);
+                // As in Kafka, the record's metadata is printed even if its content cannot be
+                // decoded.
                 let (key, value) = printed.inspect_err(|_| {
                     let _ = write!(self.out, "{line}");
                 })?;
@@ -212,13 +224,6 @@ impl Dump<'_> {
         }
         Ok(())
     }
-}
-
-/// The plain form of an encrypted batch, if there are keys.
-fn decrypted(batch: &Batch<'_>, keys: Option<&KeyReader>) -> Result<Option<Vec<u8>>, Failure> {
-    let Some(keys) = keys.filter(|_| is_encrypted(batch.header())) else { return Ok(None) };
-    let plain = keys.decrypt(batch);
-    plain.map(Some).map_err(exception)
 }
 
 /// The offset and the epoch in a snapshot's name: twenty digits, a dash, ten digits.
@@ -239,8 +244,17 @@ pub(super) fn optional(value: Option<i64>) -> String {
     value.map_or_else(|| "OptionalLong.empty".to_owned(), |value| format!("OptionalLong[{value}]"))
 }
 
+/// Formats the header of the batch at `position` as Kafka's tool does.
 fn describe(batch: &Batch<'_>, position: u64) -> Result<String, Failure> {
     let header = batch.header();
+    let codec = if is_encrypted(header) {
+        "encrypted"
+    } else if is_reference(header) {
+        "reference"
+    } else {
+        header.codec().map_err(failure)?.name()
+    };
+
     Ok(format!(
         "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} producerEpoch: {} \
          partitionLeaderEpoch: {} isTransactional: {} isControl: {} deleteHorizonMs: {} position: {position} {}: {} \
@@ -260,11 +274,7 @@ fn describe(batch: &Batch<'_>, position: u64) -> Result<String, Failure> {
         header.max_timestamp,
         header.size_in_bytes(),
         BatchHeader::MAGIC,
-        match is_encrypted(header) {
-            true => "encrypted",
-            false if is_reference(header) => "reference",
-            false => header.codec().map_err(failure)?.name(),
-        },
+        codec,
         header.crc,
         batch.check_crc().is_ok(),
     ))

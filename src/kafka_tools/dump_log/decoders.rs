@@ -64,11 +64,11 @@ impl Decoder {
 /// The text for a key and the text for a value.
 type Printed = (Option<String>, Option<String>);
 
-/// A record's key and value as `decoder` prints them.
+/// Returns a record's key and value as `decoder` prints them.
 pub(super) fn print(decoder: Decoder, record: &Record<'_>) -> Result<Printed, Failure> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let payload = |printed: Result<String, String>, at: &str| {
-        let skipped = |error| format!("Error {at} {}, skipping. {error}", record.offset);
+    let payload = |printed: Result<String, String>, preposition: &str| {
+        let skipped = |error| format!("Error {preposition} {}, skipping. {error}", record.offset);
         Ok((None, Some(printed.unwrap_or_else(skipped))))
     };
     match decoder {
@@ -81,6 +81,7 @@ pub(super) fn print(decoder: Decoder, record: &Record<'_>) -> Result<Printed, Fa
     }
 }
 
+/// Formats a record of `__cluster_metadata` as JSON. The error is the text that Kafka prints.
 fn metadata(value: Option<&[u8]>) -> Result<String, String> {
     let value =
         value.filter(|value| !value.is_empty()).ok_or("Error while reading frame version")?;
@@ -89,13 +90,13 @@ fn metadata(value: Option<&[u8]>) -> Result<String, String> {
         DecodeError::Frame(frame) => remote::frame_error(frame),
         error => error.to_string(),
     })?;
-    let name = screaming(record.name());
-    let data = in_order(record.name(), record.to_json(version));
+    let name = to_screaming_snake_case(record.name());
+    let data = reorder_tagged_fields(record.name(), record.to_json(version));
     Ok(json!({"type": name, "version": version, "data": data}).to_string())
 }
 
 /// Moves tagged fields to their position in Kafka's schema, where that is not the end.
-fn in_order(message: &str, json: Value) -> Value {
+fn reorder_tagged_fields(message: &str, json: Value) -> Value {
     // Each field to move, and the candidates for the field before it, some of which may be absent.
     let moved: &[(&str, &[&str])] = match message {
         "PartitionRecord" => &[("leaderRecoveryState", &["leader"])],
@@ -110,6 +111,7 @@ fn in_order(message: &str, json: Value) -> Value {
         ],
         _ => return json,
     };
+
     let Value::Object(mut fields) = json else { return json };
     for (name, after) in moved {
         let Some(value) = fields.shift_remove(*name) else { continue };
@@ -124,7 +126,7 @@ fn in_order(message: &str, json: Value) -> Value {
 }
 
 /// Converts `TopicRecord` to `TOPIC_RECORD`, as in Kafka's enums.
-fn screaming(name: &str) -> String {
+fn to_screaming_snake_case(name: &str) -> String {
     let mut text = String::with_capacity(name.len() + 4);
     for (index, letter) in name.char_indices() {
         if index > 0 && letter.is_ascii_uppercase() {
@@ -135,7 +137,8 @@ fn screaming(name: &str) -> String {
     text
 }
 
-/// A coordinator's key and value in JSON: type and data of the key, then data of the value in its version.
+/// A decoded record of a coordinator: the type of its key, the key as JSON, and the value as JSON
+/// unless the record is a tombstone.
 type Decoded = (i16, Value, Option<Value>);
 
 /// The version that a coordinator's value begins with.
@@ -143,21 +146,25 @@ fn version_of(value: &Bytes) -> Result<i16, DecodeError> {
     Reader::new(value.clone()).i16()
 }
 
-/// Turns the bytes of a key, and of a value with its version, into text.
+/// Decodes the bytes of a key, and the bytes of a value with its version.
 type Decode = fn(Bytes, Option<(Bytes, i16)>) -> Result<Decoded, DecodeError>;
 
+/// Formats the key and the value of a coordinator's record. If the record cannot be decoded, the
+/// reason is returned in place of the key.
 fn coordinator(record: &Record<'_>, decode: Decode) -> Result<Printed, Failure> {
     let offset = record.offset;
     let Some(key) = record.key else {
         let what = format!("The decoder cannot read the record at offset {offset}");
         return Err(exception(format!("{what} (message had a missing key)")));
     };
+
     let version = record.value.map(|value| version_of(&Bytes::copy_from_slice(value))).transpose();
     let decoded = version.and_then(|version| {
         let value = record.value.map(Bytes::copy_from_slice).zip(version);
         decode(Bytes::copy_from_slice(key), value)
             .map(|decoded| (decoded, version.unwrap_or_default()))
     });
+
     Ok(match decoded {
         Ok(((kind, key, value), version)) => {
             let key = json!({"type": kind.to_string(), "data": key}).to_string();
@@ -177,7 +184,7 @@ fn transaction(key: Bytes, value: Option<(Bytes, i16)>) -> Result<Decoded, Decod
     let value = match value {
         Some((bytes, version)) => {
             let value = TransactionValue::decode(key.key(), bytes)?;
-            Some(in_order(value.name(), value.to_json(version)))
+            Some(reorder_tagged_fields(value.name(), value.to_json(version)))
         }
         None => None,
     };
@@ -189,7 +196,7 @@ fn share(key: Bytes, value: Option<(Bytes, i16)>) -> Result<Decoded, DecodeError
     let value = match value {
         Some((bytes, version)) => {
             let value = ShareValue::decode(key.key(), bytes)?;
-            Some(in_order(value.name(), value.to_json(version)))
+            Some(reorder_tagged_fields(value.name(), value.to_json(version)))
         }
         None => None,
     };
@@ -228,12 +235,13 @@ fn classic_group(group: &GroupMetadataValue, version: i16) -> Value {
     json
 }
 
-/// Decodes a message that is prefixed with its version, which may be that of a later Kafka.
+/// Decodes a message that is prefixed with its version. A version from a later Kafka is read as
+/// the latest known version.
 fn opaque<M: Message>(bytes: &Bytes) -> Result<Value, DecodeError> {
     let mut reader = Reader::new(bytes.clone());
     let version = reader.i16()?;
-    let known = version.min(*M::VERSIONS.end());
-    Ok(M::decode(&mut reader, known)?.to_json(known))
+    let supported = version.min(*M::VERSIONS.end());
+    Ok(M::decode(&mut reader, supported)?.to_json(supported))
 }
 
 /// Text for a control record that is not a transaction marker.

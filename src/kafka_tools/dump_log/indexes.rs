@@ -12,6 +12,7 @@ use super::{Dump, Failure, absolute, base_offset, complain, exception, read, ref
 use vltava_log::encryption::is_encrypted;
 use vltava_log::reference::is_reference;
 
+// The size of an entry of each kind of index, in bytes.
 const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
 const ABORTED_TXN: usize = 34;
@@ -32,7 +33,8 @@ impl OffsetIndex {
         (self.base + i64::from(entry.get_i32()), u64::from(entry.get_u32()))
     }
 
-    /// The position from which to search for `offset`.
+    /// Returns the position from which to search for `offset`: that of the last entry whose offset
+    /// is not greater, or 0.
     fn lookup(&self, offset: i64) -> u64 {
         let count = self.bytes.len() / OFFSET_ENTRY;
         let mut low = 0;
@@ -62,21 +64,23 @@ impl Dump<'_> {
             writeln!(self.out, "{} is empty.", file.display())?;
             return Ok(());
         };
+
         if self.options.index_sanity_check {
             check_offset_index(file, &index, index.entry(last).0)?;
             writeln!(self.out, "{} passed sanity check.", file.display())?;
             return Ok(());
         }
+
         for (number, entry) in entries.enumerate() {
             let (offset, position) = index.entry(entry);
             if offset == base && number > 0 {
                 return Ok(()); // The remaining entries are preallocated space, left behind by a crash.
             }
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
-            let found = log.read(position)?.ok_or_else(|| {
+            let bytes = log.read(position)?.ok_or_else(|| {
                 Failure::Exception("The index points behind the last batch.".to_owned())
             })?;
-            let last_offset = batch(&found)?.header().last_offset();
+            let last_offset = batch(&bytes)?.header().last_offset();
             if last_offset != offset {
                 complain(&mut self.complaints.index, file, (offset, last_offset));
             }
@@ -95,37 +99,50 @@ impl Dump<'_> {
         let log = LogFile::open(&log_path, u64::MAX)?;
         let index = OffsetIndex { base, bytes: read(&index_path)? };
         let bytes = read(file)?;
+
         if self.options.index_sanity_check {
             check_time_index(file, base, &bytes)?;
             writeln!(self.out, "{} passed sanity check.", file.display())?;
             return Ok(());
         }
-        let mut before = -1;
+
+        let mut previous_timestamp = -1;
         for (number, entry) in bytes.chunks_exact(TIME_ENTRY).enumerate() {
             let (timestamp, offset) = time_entry(base, entry);
             if offset == base && number > 0 {
-                return Ok(());
+                return Ok(()); // The remaining entries are preallocated space.
             }
-            self.check_time(file, &log, index.lookup(offset), (timestamp, offset, before))?;
+            self.check_time_entry(
+                file,
+                &log,
+                index.lookup(offset),
+                timestamp,
+                offset,
+                previous_timestamp,
+            )?;
             if !self.options.verify_index_only {
                 writeln!(self.out, "timestamp: {timestamp} offset: {offset}")?;
             }
-            before = timestamp;
+            previous_timestamp = timestamp;
         }
         Ok(())
     }
 
-    /// Whether a batch at or after `position` ends with the entry's offset and has its timestamp.
-    fn check_time(
+    /// Checks an entry of a time index, and notes any mismatch. A batch at or after `position` must
+    /// end with `offset` and have `timestamp` as its latest, which must exceed
+    /// `previous_timestamp`.
+    fn check_time_entry(
         &mut self,
         file: &Path,
         log: &LogFile<'_>,
         mut position: u64,
-        (timestamp, offset, before): (i64, i64, i64),
+        timestamp: i64,
+        offset: i64,
+        previous_timestamp: i64,
     ) -> Result<(), Failure> {
         while let Some(bytes) = log.read(position)? {
-            let found = batch(&bytes)?;
-            let last_offset = found.header().last_offset();
+            let candidate = batch(&bytes)?;
+            let last_offset = candidate.header().last_offset();
             position += bytes.len() as u64;
             if last_offset < offset {
                 continue;
@@ -134,19 +151,21 @@ impl Dump<'_> {
                 complain(&mut self.complaints.missing, file, (offset, last_offset));
                 return Ok(());
             }
+
+            // The records of an encrypted batch or a reference cannot be read here.
             let mut max_timestamp = -1;
-            if is_encrypted(found.header()) || is_reference(found.header()) {
-                max_timestamp = found.header().max_timestamp;
+            if is_encrypted(candidate.header()) || is_reference(candidate.header()) {
+                max_timestamp = candidate.header().max_timestamp;
             } else {
-                for record in found.payload(UNPACKED_MAX).map_err(failure)?.records() {
+                for record in candidate.payload(UNPACKED_MAX).map_err(failure)?.records() {
                     max_timestamp = record.map_err(failure)?.timestamp.max(max_timestamp);
                 }
             }
             if max_timestamp != timestamp {
                 complain(&mut self.complaints.timestamp, file, (timestamp, max_timestamp));
             }
-            if before >= timestamp {
-                complain(&mut self.complaints.order, file, (timestamp, before));
+            if previous_timestamp >= timestamp {
+                complain(&mut self.complaints.order, file, (timestamp, previous_timestamp));
             }
             return Ok(());
         }
@@ -161,6 +180,7 @@ impl Dump<'_> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read.map_err(|error| refused(file, &error))?,
         };
+
         for mut entry in bytes.chunks_exact(ABORTED_TXN) {
             let version = entry.get_i16();
             if version > 0 {

@@ -31,6 +31,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     run_with(args, &mut out, &mut err)
 }
 
+/// Runs the tool with the given output streams, and returns the exit code.
 fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
     let options = match options::parse(args) {
         Ok(Asked::Dump(options)) => options,
@@ -47,8 +48,9 @@ fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
             return 1;
         }
     };
+
     let mut dump = Dump { options: &options, out, err, complaints: Complaints::default() };
-    let outcome = dump.files();
+    let outcome = dump.dump_files();
     let _ = dump.out.flush();
     match outcome {
         Ok(()) => 0,
@@ -64,7 +66,7 @@ fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
 enum Failure {
     /// The output cannot be written: its reader is gone.
     Output,
-    /// The cause, for people.
+    /// An error, with the message to print.
     Exception(String),
 }
 
@@ -92,7 +94,8 @@ type Pairs = Vec<(String, Vec<(i64, i64)>)>;
 /// The mismatches that are printed at the end, by file, in the order of discovery.
 #[derive(Default)]
 struct Complaints {
-    /// The offsets of index entries, and the last offsets of their batches; one pair for an entry.
+    /// The offsets of index entries, each with the last offset of its batch. Only one pair is
+    /// printed for an entry.
     index: Pairs,
     /// The timestamps of time index entries, and the latest timestamps of their batches.
     timestamp: Pairs,
@@ -100,10 +103,12 @@ struct Complaints {
     order: Pairs,
     /// The offsets of time index entries that end no batch, and the last offset of their batch, or −1.
     missing: Pairs,
-    /// Offsets of records, and the following offset if there is a gap; one pair for an offset.
+    /// The offsets before and after each gap between records. Only one pair is printed for an
+    /// offset.
     gaps: Pairs,
 }
 
+/// Adds a mismatch in `file` to the list `about`.
 fn complain(about: &mut Pairs, file: &Path, pair: (i64, i64)) {
     let name = absolute(file);
     match about.iter_mut().find(|(file, _)| *file == name) {
@@ -113,7 +118,8 @@ fn complain(about: &mut Pairs, file: &Path, pair: (i64, i64)) {
 }
 
 impl Dump<'_> {
-    fn files(&mut self) -> Result<(), Failure> {
+    /// Prints each file in the way that its suffix calls for, and then the mismatches.
+    fn dump_files(&mut self) -> Result<(), Failure> {
         for name in java::split(&self.options.files, ',') {
             let file = PathBuf::from(java_path(name));
             writeln!(self.out, "Dumping {}", file.display())?;
@@ -130,24 +136,27 @@ impl Dump<'_> {
             }
         }
         self.out.flush()?;
-        self.complain()
+        self.print_complaints()
     }
 
-    fn complain(&mut self) -> Result<(), Failure> {
+    /// Prints the mismatches that were found, on standard error.
+    fn print_complaints(&mut self) -> Result<(), Failure> {
         let err = &mut self.err;
         for (file, pairs) in &mut self.complaints.index {
             writeln!(err, "Mismatches in :{file}")?;
-            one_each(pairs);
+            keep_last_pairs(pairs);
             for (index, log) in pairs.iter().rev() {
                 writeln!(err, "  Index offset: {index}, log offset: {log}")?;
             }
         }
+
         for (file, pairs) in &self.complaints.timestamp {
             writeln!(err, "Found timestamp mismatch in :{file}")?;
             for (index, log) in pairs {
                 writeln!(err, "  Index timestamp: {index}, log timestamp: {log}")?;
             }
         }
+
         for (file, pairs) in &self.complaints.order {
             writeln!(err, "Found out of order timestamp in :{file}")?;
             for (index, before) in pairs {
@@ -157,15 +166,17 @@ impl Dump<'_> {
                 )?;
             }
         }
+
         for (file, pairs) in &self.complaints.missing {
             writeln!(err, "The following indexed offsets are not found in :{file}")?;
             for (index, log) in pairs {
                 writeln!(err, "Indexed offset: {index}, found log offset: {log}")?;
             }
         }
+
         for (file, pairs) in &mut self.complaints.gaps {
             writeln!(err, "Non-consecutive offsets in {file}")?;
-            one_each(pairs);
+            keep_last_pairs(pairs);
             for (before, after) in pairs {
                 writeln!(err, "  {before} is followed by {after}")?;
             }
@@ -195,7 +206,7 @@ fn absolute(file: &Path) -> String {
 }
 
 /// Sorts the pairs by their first number, and keeps only the last pair for each such number.
-fn one_each(pairs: &mut Vec<(i64, i64)>) {
+fn keep_last_pairs(pairs: &mut Vec<(i64, i64)>) {
     pairs.reverse();
     pairs.sort_by_key(|(first, _)| *first);
     pairs.dedup_by_key(|(first, _)| *first);

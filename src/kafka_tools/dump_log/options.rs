@@ -10,8 +10,9 @@ use vltava_tools::help::{Opt, Takes};
 pub(super) enum Asked {
     /// Dump the files that the options name.
     Dump(Options),
-    /// Print the version.
+    /// Print the help.
     Help,
+    /// Print the version.
     Version,
 }
 
@@ -50,6 +51,7 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     if has("version") {
         return Ok(Asked::Version);
     }
+
     let mut files =
         given.iter().filter(|(name, _)| *name == "files").map(|(_, value)| value.clone());
     let Some(files_given) = files.next() else {
@@ -58,6 +60,7 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     if files.next().is_some() {
         return Err("--files is given twice: separate the files by commas.\n".to_owned());
     }
+
     let value = |name: &str| {
         given.iter().find(|(given, _)| *given == name).and_then(|(_, value)| value.clone())
     };
@@ -85,8 +88,11 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     }))
 }
 
+/// The options on a command line, each with its value if it has one.
 type Given<'a> = Vec<(&'a str, Option<String>)>;
 
+/// Splits the arguments into options and their values. An option starts with one or two dashes,
+/// and other arguments are ignored.
 fn split(args: &[String]) -> Result<Given<'_>, String> {
     let mut given = Given::new();
     let mut args = args.iter().peekable();

@@ -34,6 +34,7 @@ impl Dump<'_> {
     }
 }
 
+/// Checks the version and the checksum of a snapshot, and returns the bytes of its entries.
 fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
     if bytes.len() < HEAD {
         return Err("Snapshot failed schema validation: the file is too short".to_owned());
@@ -42,6 +43,7 @@ fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
     if version != 1 {
         return Err(format!("Snapshot contained an unknown file version {version}"));
     }
+
     let stored = bytes.get_u32();
     let computed = checksum(bytes);
     if stored != computed {
@@ -49,6 +51,7 @@ fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
             "Snapshot is corrupt: it has the checksum {stored}, and its bytes give {computed}"
         ));
     }
+
     let count = usize::try_from(bytes.get_i32()).unwrap_or(usize::MAX);
     let entries = count.checked_mul(ENTRY).and_then(|length| bytes.get(..length));
     entries
@@ -63,7 +66,9 @@ fn describe(mut entry: &[u8]) -> String {
     let offset_delta = entry.get_i32();
     let timestamp = entry.get_i64();
     let coordinator_epoch = entry.get_i32();
-    let open_since = optional(Some(entry.get_i64()).filter(|offset| *offset >= 0));
+    let first_open_offset = entry.get_i64();
+    let open_since = optional((first_open_offset >= 0).then_some(first_open_offset));
+
     let mut line = format!(
         "producerId: {producer} producerEpoch: {epoch} coordinatorEpoch: {coordinator_epoch} currentTxnFirstOffset: \
          {open_since} lastTimestamp: {timestamp}"

@@ -7,7 +7,7 @@ use vltava_protocol::wire::stored::remote_log::{
     RemoteLogRecord, RemoteLogSegmentIdEntry, SegmentLeaderEpochEntry, TopicIdPartitionEntry,
 };
 
-/// The text for a record's value. The error is Kafka's.
+/// Formats a record's value. The error is the text that Kafka prints.
 pub(super) fn describe(value: Option<&[u8]>) -> Result<String, String> {
     let value = value.ok_or("the record has no value")?;
     if value.is_empty() {
@@ -23,11 +23,12 @@ pub(super) fn describe(value: Option<&[u8]>) -> Result<String, String> {
     Ok(print(&decoded))
 }
 
-/// Kafka's message for an unknown record type.
+/// Returns the message for a record with an unknown frame version.
 pub(super) fn frame_error(frame: i32) -> String {
     format!("The metadata record has the unknown frame version {frame}.")
 }
 
+/// Formats a record as the `toString` method of its class in Kafka does.
 fn print(record: &RemoteLogRecord) -> String {
     match record {
         RemoteLogRecord::RemoteLogSegmentMetadata(segment) => format!(
@@ -81,8 +82,8 @@ fn print(record: &RemoteLogRecord) -> String {
     }
 }
 
-fn topic_partition(at: &TopicIdPartitionEntry) -> String {
-    format!("{}:{}-{}", at.id, at.name, at.partition)
+fn topic_partition(entry: &TopicIdPartitionEntry) -> String {
+    format!("{}:{}-{}", entry.id, entry.name, entry.partition)
 }
 
 fn segment_id(id: &RemoteLogSegmentIdEntry) -> String {

@@ -30,7 +30,7 @@ const COMMANDS: [(&str, &str, &str); 8] = [
     ("tree", "tree [path]...", "Print all files below a directory, with their contents."),
 ];
 /// The commands that may be given as arguments.
-const ONCE: [&str; 4] = ["cat", "find", "ls", "tree"];
+const ARGUMENT_COMMANDS: [&str; 4] = ["cat", "find", "ls", "tree"];
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -38,6 +38,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(parsed) => parsed,
         Err(stop) => return stop.report(1),
     };
+
     let path = Path::new(parsed.value("snapshot").unwrap_or_default());
     let lock = match lock(path) {
         Ok(lock) => lock,
@@ -53,15 +54,16 @@ pub(crate) fn run(args: &[String]) -> i32 {
             return 1;
         }
     };
+
     let mut shell = Shell { root, directory: "/".to_owned() };
     match parsed.arguments.split_first() {
         None => shell.read_commands(),
-        Some((name, _)) if !ONCE.contains(&name.as_str()) => {
-            let known = ONCE.map(|name| format!("'{name}'")).join(", ");
-            say(&format!("invalid choice: '{name}' (choose from {known})\n"));
+        Some((name, _)) if !ARGUMENT_COMMANDS.contains(&name.as_str()) => {
+            let choices = ARGUMENT_COMMANDS.map(|name| format!("'{name}'")).join(", ");
+            say(&format!("invalid choice: '{name}' (choose from {choices})\n"));
             return vltava_tools::output::note_soft_failure();
         }
-        Some((name, paths)) => say(&shell.act(name, paths)),
+        Some((name, paths)) => say(&shell.run_command(name, paths)),
     }
     drop(lock);
     0
@@ -74,6 +76,7 @@ fn lock(snapshot: &Path) -> Result<Option<Arc<dyn File>>, String> {
         Some(parent) => parent.to_owned(),
         None => path.to_owned(),
     };
+    // A snapshot lies in the directory of a partition, which lies in the log directory.
     let directory = above(&above(snapshot));
     let file = directory.join(log_dir::LOCK);
     if !file.exists() {
@@ -94,11 +97,12 @@ fn load(path: &Path) -> Result<Node, String> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let id = SnapshotId::parse(name).unwrap_or_default();
     let (image, _) = snapshot::image(&bytes, id).map_err(|error| error.to_string())?;
-    Ok(tree::of(&image))
+    Ok(tree::build(&image))
 }
 
 struct Shell {
     root: Node,
+    /// The absolute path of the working directory.
     directory: String,
 }
 
@@ -111,13 +115,13 @@ impl Shell {
             match words.split_first() {
                 None => {}
                 Some((name, _)) if name == "exit" => return,
-                Some((name, paths)) => say(&self.act(name, paths)),
+                Some((name, paths)) => say(&self.run_command(name, paths)),
             }
         }
     }
 
     /// Runs a command and returns its output.
-    fn act(&mut self, name: &str, paths: &[String]) -> String {
+    fn run_command(&mut self, name: &str, paths: &[String]) -> String {
         match name {
             "help" => {
                 let mut text = "These commands browse the snapshot:\n\n".to_owned();
@@ -136,12 +140,12 @@ impl Shell {
                 }
             }
             "pwd" => format!("{}\n", self.directory),
-            "cd" => self.change(paths.first().map_or("/", String::as_str)),
+            "cd" => self.change_directory(paths.first().map_or("/", String::as_str)),
             "ls" | "cat" | "find" | "tree" => {
                 let here = [".".to_owned()];
                 let paths = if paths.is_empty() && name != "cat" { &here } else { paths };
                 let paths: Vec<_> = paths.iter().flat_map(|path| self.expand(path)).collect();
-                paths.iter().map(|path| self.look(name, path, paths.len() > 1)).collect()
+                paths.iter().map(|path| self.show_path(name, path, paths.len() > 1)).collect()
             }
             other => format!("Unknown command {other}. Type help to get a list of commands.\n"),
         }
@@ -151,29 +155,33 @@ impl Shell {
         if path.starts_with('/') { path.to_owned() } else { format!("{}/{path}", self.directory) }
     }
 
-    /// The paths that a pattern with `*`, `?` or `{a,b}` matches, or else `path` itself.
+    /// Returns the paths that a pattern with `*`, `?` or `{a,b}` matches, or else `path` itself.
     fn expand(&self, path: &str) -> Vec<String> {
-        let mut found = vec![String::new()];
-        for (at, part) in path.split('/').enumerate() {
-            let slash = if at == 0 { "" } else { "/" };
+        let mut matches = vec![String::new()];
+        for (depth, part) in path.split('/').enumerate() {
+            let slash = if depth == 0 { "" } else { "/" };
             let pattern = glob(part);
-            let below = |above: &String| {
-                let above = format!("{above}{slash}");
-                match (&pattern, find(&self.root, &self.absolute(&above))) {
-                    (Some(pattern), Some((Node::Directory(children), _))) => {
-                        let names = children.keys().filter(|it| pattern.matches(it) == Some(true));
-                        names.map(|name| format!("{above}{name}")).collect()
+            matches = matches
+                .iter()
+                .flat_map(|parent| {
+                    let parent = format!("{parent}{slash}");
+                    match (&pattern, find(&self.root, &self.absolute(&parent))) {
+                        (Some(pattern), Some((Node::Directory(children), _))) => children
+                            .keys()
+                            .filter(|name| pattern.matches(name) == Some(true))
+                            .map(|name| format!("{parent}{name}"))
+                            .collect(),
+                        _ => vec![parent + part],
                     }
-                    _ => vec![above + part],
-                }
-            };
-            found = found.iter().flat_map(below).collect();
+                })
+                .collect();
         }
-        found.retain(|path| find(&self.root, &self.absolute(path)).is_some());
-        if found.is_empty() { vec![path.to_owned()] } else { found }
+
+        matches.retain(|path| find(&self.root, &self.absolute(path)).is_some());
+        if matches.is_empty() { vec![path.to_owned()] } else { matches }
     }
 
-    fn change(&mut self, path: &str) -> String {
+    fn change_directory(&mut self, path: &str) -> String {
         let absolute = self.absolute(path);
         match find(&self.root, &absolute) {
             Some((Node::Directory(_), clean)) => {
@@ -185,7 +193,9 @@ impl Shell {
         }
     }
 
-    fn look(&self, command: &str, path: &str, titled: bool) -> String {
+    /// Returns the output of `ls`, `cat`, `find` or `tree` for one path. `titled` makes `ls` put
+    /// the path of a directory above its names.
+    fn show_path(&self, command: &str, path: &str, titled: bool) -> String {
         let Some((node, _)) = find(&self.root, &self.absolute(path)) else {
             return format!("{command}: {path}: no such file or directory.\n");
         };
@@ -203,9 +213,11 @@ impl Shell {
     }
 }
 
-/// The regular expression for a part of a path; none for a plain name.
+/// Translates a part of a path to a regular expression. Returns `None` for a plain name.
 fn glob(part: &str) -> Option<Pattern> {
-    part.find(['*', '?', '{'])?;
+    if !part.contains(['*', '?', '{']) {
+        return None;
+    }
     let translate = |character: char| match character {
         '*' => ".*".to_owned(),
         '?' => ".".to_owned(),
@@ -225,21 +237,21 @@ mod tests {
 
     #[test]
     fn commands_navigate_the_metadata_tree() {
-        let mut shell = Shell { root: tree::of(&Image::default()), directory: "/".to_owned() };
-        let mut act = |line: &str| {
+        let mut shell = Shell { root: tree::build(&Image::default()), directory: "/".to_owned() };
+        let mut run_command = |line: &str| {
             let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-            shell.act(&words[0], &words[1..])
+            shell.run_command(&words[0], &words[1..])
         };
-        assert_eq!(act("ls"), "image\nlocal\n");
-        assert_eq!(act("cat /local/version"), "4.4.0\n");
-        assert_eq!(act("cat /*/vers?on {none,local}/v*"), "4.4.0\n4.4.0\n");
-        assert_eq!(act("cat image"), "cat: image: Is a directory\n");
-        assert_eq!(act("ls /none"), "ls: /none: no such file or directory.\n");
-        assert_eq!(act("cd image/cluster"), "");
-        assert_eq!(act("pwd"), "/image/cluster\n");
-        assert_eq!(act("tree ."), "brokers:\ncontrollers:\n");
-        assert_eq!(act("find ../topics"), "../topics\n../topics/byId\n../topics/byName\n");
-        assert!(act("man ls").contains("usage: ls"));
-        assert!(act("fly").starts_with("Unknown command fly."));
+        assert_eq!(run_command("ls"), "image\nlocal\n");
+        assert_eq!(run_command("cat /local/version"), "4.4.0\n");
+        assert_eq!(run_command("cat /*/vers?on {none,local}/v*"), "4.4.0\n4.4.0\n");
+        assert_eq!(run_command("cat image"), "cat: image: Is a directory\n");
+        assert_eq!(run_command("ls /none"), "ls: /none: no such file or directory.\n");
+        assert_eq!(run_command("cd image/cluster"), "");
+        assert_eq!(run_command("pwd"), "/image/cluster\n");
+        assert_eq!(run_command("tree ."), "brokers:\ncontrollers:\n");
+        assert_eq!(run_command("find ../topics"), "../topics\n../topics/byId\n../topics/byName\n");
+        assert!(run_command("man ls").contains("usage: ls"));
+        assert!(run_command("fly").starts_with("Unknown command fly."));
     }
 }

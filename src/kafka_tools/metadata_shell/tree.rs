@@ -38,8 +38,9 @@ impl Node {
     pub(super) fn find(&self, path: &str) -> String {
         let mut text = format!("{path}\n");
         if let Self::Directory(children) = self {
-            let below = children.iter();
-            below.for_each(|(name, node)| text.push_str(&node.find(&format!("{path}/{name}"))));
+            for (name, node) in children {
+                text.push_str(&node.find(&format!("{path}/{name}")));
+            }
         }
         text
     }
@@ -49,41 +50,40 @@ impl Node {
         let space = "  ".repeat(depth);
         match self {
             Self::File(text) => format!("{space}{text}\n"),
-            Self::Directory(children) => {
-                let child = |(name, node): (&String, &Self)| {
-                    format!("{space}{name}:\n{}", node.tree(depth + 1))
-                };
-                children.iter().map(child).collect()
-            }
+            Self::Directory(children) => children
+                .iter()
+                .map(|(name, node)| format!("{space}{name}:\n{}", node.tree(depth + 1)))
+                .collect(),
         }
     }
 }
 
-/// The node at an absolute path, and the path without `.` and `..`.
+/// Returns the node at an absolute path, and that path without `.` and `..`.
 pub(super) fn find<'a>(root: &'a Node, path: &str) -> Option<(&'a Node, String)> {
-    let mut way: Vec<(&str, &Node)> = Vec::new();
+    let mut ancestors: Vec<(&str, &Node)> = Vec::new();
     for part in path.split('/') {
         match part {
             "" | "." => {}
             ".." => {
-                way.pop();
+                ancestors.pop();
             }
             name => {
-                let Node::Directory(children) = way.last().map_or(root, |(_, node)| node) else {
+                let Node::Directory(children) = ancestors.last().map_or(root, |(_, node)| node)
+                else {
                     return None;
                 };
-                way.push((name, children.get(name)?));
+                ancestors.push((name, children.get(name)?));
             }
         }
     }
-    let clean: Vec<_> = way.iter().map(|(name, _)| *name).collect();
-    Some((way.last().map_or(root, |(_, node)| node), format!("/{}", clean.join("/"))))
+    let clean: Vec<_> = ancestors.iter().map(|(name, _)| *name).collect();
+    Some((ancestors.last().map_or(root, |(_, node)| node), format!("/{}", clean.join("/"))))
 }
 
-/// The tree of an image.
-pub(super) fn of(image: &Image) -> Node {
+/// Builds the tree that shows `image`.
+pub(super) fn build(image: &Image) -> Node {
     let provenance = image.provenance;
-    let at = time::iso(provenance.timestamp).replace(',', ".");
+    let written_at = time::iso(provenance.timestamp).replace(',', ".");
     let offset = provenance.offset;
     let epoch = provenance.epoch;
     let parts = [
@@ -94,7 +94,10 @@ pub(super) fn of(image: &Image) -> Node {
         ("delegationToken", Node::directory::<String>([])),
         ("features", features(image)),
         ("producerIds", Node::directory([("nextProducerId", Node::file(image.next_producer_id))])),
-        ("provenance", Node::File(format!("offset {offset}, epoch {epoch}, time {at}Z[UTC]"))),
+        (
+            "provenance",
+            Node::File(format!("offset {offset}, epoch {epoch}, time {written_at}Z[UTC]")),
+        ),
         ("scram", scram(image)),
         ("topics", topics(image)),
     ];
@@ -124,12 +127,14 @@ fn quotas(image: &Image) -> Node {
 /// The users of each SCRAM mechanism. The credentials themselves are never shown.
 fn scram(image: &Image) -> Node {
     const REDACTED: &str = "ScramCredentialData(salt=[redacted], storedKey=[redacted], serverKey=[redacted], iterations=[redacted])";
-    let of = |mechanism: Mechanism| {
-        let with = image.scram.iter().filter(move |(id, _, _)| *id == mechanism.id());
-        let users = with.map(|(_, user, _)| (user.to_string(), Node::file(REDACTED)));
+    Node::directory([Mechanism::Sha256, Mechanism::Sha512].map(|mechanism| {
+        let users = image
+            .scram
+            .iter()
+            .filter(move |(id, _, _)| *id == mechanism.id())
+            .map(|(_, user, _)| (user.to_string(), Node::file(REDACTED)));
         (mechanism.name(), Node::directory(users))
-    };
-    Node::directory([of(Mechanism::Sha256), of(Mechanism::Sha512)])
+    }))
 }
 
 fn acls(image: &Image) -> Node {
@@ -163,32 +168,35 @@ fn configs(image: &Image) -> Node {
     Node::directory(image.configs.iter().map(resource))
 }
 
-fn endpoints(all: &[Endpoint]) -> String {
+fn endpoints(endpoints: &[Endpoint]) -> String {
     let protocol = |id| {
-        let known = SecurityProtocol::ALL.into_iter().find(|protocol| protocol.id() == id);
-        known.unwrap_or(SecurityProtocol::SaslSsl)
+        SecurityProtocol::ALL
+            .into_iter()
+            .find(|protocol| protocol.id() == id)
+            .unwrap_or(SecurityProtocol::SaslSsl)
     };
-    let text = |e: &Endpoint| {
+    let text = |endpoint: &Endpoint| {
         format!(
             "Endpoint(listenerName='{}', securityProtocol={}, host='{}', port={})",
-            e.name,
-            protocol(e.security_protocol),
-            e.host,
-            e.port
+            endpoint.name,
+            protocol(endpoint.security_protocol),
+            endpoint.host,
+            endpoint.port
         )
     };
-    in_brackets(all.iter().map(text))
+    in_brackets(endpoints.iter().map(text))
 }
 
 fn supported(features: &SupportedFeatures) -> String {
-    let mut all: Vec<_> = features
+    let mut ranges: Vec<_> = features
         .iter()
         .map(|(name, range)| format!("{name}: {}-{}", range.min, range.max))
         .collect();
-    all.sort_unstable();
-    format!("{{{}}}", all.join(", "))
+    ranges.sort_unstable();
+    format!("{{{}}}", ranges.join(", "))
 }
 
+/// The registrations of brokers and controllers, formatted as Kafka's classes print themselves.
 fn cluster(image: &Image) -> Node {
     let brokers = image.cluster.brokers.values().map(|broker| {
         let rack = broker.rack.as_ref();
@@ -210,6 +218,7 @@ fn cluster(image: &Image) -> Node {
         );
         (broker.id.to_string(), Node::File(text))
     });
+
     let controllers = image.cluster.controllers.values().map(|controller| {
         let text = format!(
             "ControllerRegistration(id={}, incarnationId={}, zkMigrationReady={}, listeners={}, supportedFeatures={})",
@@ -221,6 +230,7 @@ fn cluster(image: &Image) -> Node {
         );
         (controller.id.to_string(), Node::File(text))
     });
+
     Node::directory([
         ("brokers", Node::directory(brokers)),
         ("controllers", Node::directory(controllers)),
@@ -235,28 +245,29 @@ fn topics(image: &Image) -> Node {
 
 fn topic(topic: &TopicImage) -> Node {
     let partitions = topic.partitions.iter();
-    let files = partitions.map(|(id, p)| (id.to_string(), Node::File(partition(p))));
-    let own = [("id", Node::file(topic.id)), ("name", Node::file(&topic.name))];
-    Node::directory(files.chain(own.map(|(name, node)| (name.to_owned(), node))))
+    let files =
+        partitions.map(|(id, registration)| (id.to_string(), Node::File(partition(registration))));
+    let attributes = [("id", Node::file(topic.id)), ("name", Node::file(&topic.name))];
+    Node::directory(files.chain(attributes.map(|(name, node)| (name.to_owned(), node))))
 }
 
-fn partition(p: &PartitionRegistration) -> String {
-    let recovery = match p.leader_recovery_state {
+fn partition(registration: &PartitionRegistration) -> String {
+    let recovery = match registration.leader_recovery_state {
         LeaderRecoveryState::Recovered => "RECOVERED",
         LeaderRecoveryState::Recovering => "RECOVERING",
     };
     format!(
         "PartitionRegistration(replicas={}, directories={}, isr={}, removingReplicas={}, addingReplicas={}, elr={}, \
          lastKnownElr={}, leader={}, leaderRecoveryState={recovery}, leaderEpoch={}, partitionEpoch={})",
-        in_brackets(&p.replicas),
-        in_brackets(&p.directories),
-        in_brackets(&p.isr),
-        in_brackets(&p.removing_replicas),
-        in_brackets(&p.adding_replicas),
-        in_brackets(&p.elr),
-        in_brackets(&p.last_known_elr),
-        p.leader,
-        p.leader_epoch,
-        p.partition_epoch
+        in_brackets(&registration.replicas),
+        in_brackets(&registration.directories),
+        in_brackets(&registration.isr),
+        in_brackets(&registration.removing_replicas),
+        in_brackets(&registration.adding_replicas),
+        in_brackets(&registration.elr),
+        in_brackets(&registration.last_known_elr),
+        registration.leader,
+        registration.leader_epoch,
+        registration.partition_epoch
     )
 }

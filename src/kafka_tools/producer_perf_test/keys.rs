@@ -9,7 +9,7 @@ pub(super) struct Keys {
     /// The exclusive upper bound of the numeric keys; none for records without a key.
     range: Option<u32>,
     /// The state of the random number generator, for random keys.
-    dice: Option<u64>,
+    random_state: Option<u64>,
     text: String,
 }
 
@@ -22,7 +22,8 @@ impl Keys {
         if range.is_some_and(|range| range <= 0) {
             return wrong("--record-key-range must be at least 1.");
         }
-        let dice = match (distribution, range) {
+
+        let random_state = match (distribution, range) {
             ("range" | "random", None) => {
                 return wrong("This --key-distribution needs --record-key-range.");
             }
@@ -32,20 +33,20 @@ impl Keys {
             ("random", _) => Some(seed),
             ("none" | "range", _) => None,
             (other, _) => {
-                let known = "{none,range,random}";
+                let choices = "{none,range,random}";
                 return wrong(&format!(
-                    "argument --key-distribution: invalid choice: '{other}' (choose from {known})"
+                    "argument --key-distribution: invalid choice: '{other}' (choose from {choices})"
                 ));
             }
         };
         let range = range.and_then(|range| u32::try_from(range).ok());
-        Ok(Self { range, dice, text: String::new() })
+        Ok(Self { range, random_state, text: String::new() })
     }
 
     /// The key of record `number`.
     pub(super) fn next(&mut self, number: u64) -> Option<&[u8]> {
         let range = self.range?;
-        let key = match &mut self.dice {
+        let key = match &mut self.random_state {
             Some(state) => u64::from(random(state) % range),
             None => number % u64::from(range),
         };
@@ -76,9 +77,9 @@ mod tests {
         assert_eq!(made("").next(0), None);
         let mut turn = made("--record-key-range 3 --key-distribution range");
         assert_eq!(turn.next(4), Some(&b"1"[..]));
-        let mut dice = made("--record-key-range 3 --key-distribution random");
+        let mut random_state = made("--record-key-range 3 --key-distribution random");
         let seen: std::collections::BTreeSet<_> =
-            (0..99).filter_map(|number| dice.next(number).map(<[u8]>::to_vec)).collect();
+            (0..99).filter_map(|number| random_state.next(number).map(<[u8]>::to_vec)).collect();
         assert_eq!(seen.len(), 3);
         for bad in [
             "--record-key-range 0",

@@ -46,14 +46,16 @@ pub(crate) fn run(args: &[String]) -> i32 {
 struct Options {
     topic: String,
     records: u64,
+    /// How many of the first records are left out of the second summary.
     warmup: u64,
+    /// Records per second; negative for no limit.
     throughput: f64,
     interval: Duration,
     payload: Payload,
     keys: Keys,
     print_metrics: bool,
     producer: Settings,
-    /// The duration of a transaction.
+    /// The duration of a transaction; `None` without transactions.
     transaction: Option<Duration>,
 }
 
@@ -66,6 +68,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let size = TOOL.number::<i64>(parsed, "record-size")?;
     let warmup = long("warmup-records")?.unwrap_or_default();
     let interval = long("reporting-interval")?.unwrap_or(5000);
+
     if records <= 0 {
         return Err(TOOL.wrong("--num-records should be greater than zero."));
     }
@@ -82,6 +85,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     if interval <= 0 {
         return Err(TOOL.wrong("--reporting-interval should be greater than zero."));
     }
+
     // The state of the random number generator must not be 0.
     let seed = long("random-seed")?.unwrap_or_default().cast_unsigned().wrapping_mul(2) | 1;
     let keys = Keys::new(parsed, seed)?;
@@ -97,6 +101,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
             "No broker is named: give --bootstrap-server, or properties with bootstrap.servers.",
         ));
     }
+
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
     Ok(properties(parsed).and_then(|properties| {
         let producer = Settings::new(&properties)?;
@@ -117,6 +122,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     }))
 }
 
+/// Returns the producer's properties, of which later ones override earlier ones.
 fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
     let mut properties = vec![("client.id".to_owned(), "perf-producer-client".to_owned())];
     for file in ["producer.config", "command-config"] {
@@ -135,6 +141,8 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
     if let Some(servers) = parsed.value("bootstrap-server") {
         properties.push(("bootstrap.servers".to_owned(), servers.to_owned()));
     }
+
+    // A duration for transactions needs a transactional id, which is generated if none is given.
     let id = match parsed.value("transactional-id") {
         Some(id) => Some(id.to_owned()),
         None if property(&properties, "transactional.id").is_some() => None,
@@ -158,6 +166,7 @@ struct Tag {
     steady: bool,
 }
 
+/// Sends the records at the requested rate, and prints the statistics.
 async fn produce(options: Options) -> Result<(), Exception> {
     let Options { topic, records, warmup, throughput, interval, mut payload, mut keys, .. } =
         options;
@@ -170,18 +179,21 @@ async fn produce(options: Options) -> Result<(), Exception> {
     if options.transaction.is_some() {
         producer.init_transactions().await?;
     }
+
     let start = Instant::now();
     let millis = |start: Instant| u32::try_from(start.elapsed().as_millis()).unwrap_or(u32::MAX);
     let pace = Pace::new((throughput >= 0.0).then_some(throughput));
     let mut stats = Stats::new(records, interval, false);
+    // The statistics without the warm-up, once that is over.
     let mut steady: Option<Stats> = None;
     let mut progress = Progress::new("records", records);
-    let mut begun: Option<Instant> = None;
+    let mut transaction_start: Option<Instant> = None;
     for sent in 0..records {
         while let Some(due) = pace.next(sent) {
             producer.poll(Some(due)).await;
             count_done(&mut producer, &mut stats, &mut steady, start);
         }
+
         if warmup > 0 && sent == warmup {
             steady = Some(Stats::new(records - warmup, interval, true));
         }
@@ -195,24 +207,26 @@ async fn produce(options: Options) -> Result<(), Exception> {
             Exception::from(error).report();
         }
         count_done(&mut producer, &mut stats, &mut steady, start);
+
         if let Some(duration) = options.transaction {
-            let since = *begun.get_or_insert_with(Instant::now);
+            let since = *transaction_start.get_or_insert_with(Instant::now);
             if since.elapsed() >= duration {
                 producer.commit().await?;
-                begun = None;
+                transaction_start = None;
             }
         }
         progress.at(sent + 1);
     }
+
     match options.transaction {
         Some(_) => producer.commit().await?,
         None => producer.flush().await,
     }
     count_done(&mut producer, &mut stats, &mut steady, start);
     progress.end();
-    stats.tell_total();
+    stats.print_total();
     if let Some(mut steady) = steady {
-        steady.tell_total();
+        steady.print_total();
     }
     if options.print_metrics {
         print_metrics(&producer.metrics());
@@ -233,7 +247,8 @@ fn print_metrics(metrics: &BTreeMap<String, Value>) {
     say(&lines);
 }
 
-/// Counts the batches that were acknowledged or have failed.
+/// Adds the batches that were acknowledged to the statistics, reports those that have failed, and
+/// prints a line if one is due.
 fn count_done(
     producer: &mut Producer<Tag>,
     stats: &mut Stats,
@@ -245,9 +260,10 @@ fn count_done(
             Exception::from(error).report();
             continue;
         }
+
         let now = u32::try_from((done.at - start).as_millis()).unwrap_or(u32::MAX);
         // Consecutive records with the same send time and length are counted together.
-        for run in done.tags.chunk_by(|one, other| one == other) {
+        for run in done.tags.chunk_by(|left, right| left == right) {
             let Some(&tag) = run.first() else { continue };
             let count = run.len() as u64;
             let latency = now.saturating_sub(tag.sent_ms);
@@ -259,9 +275,10 @@ fn count_done(
                 steady.add(count, bytes, latency);
             }
         }
+
         match steady {
-            Some(steady) => steady.tell_in_time(),
-            None => stats.tell_in_time(),
+            Some(steady) => steady.print_if_due(),
+            None => stats.print_if_due(),
         }
     }
 }

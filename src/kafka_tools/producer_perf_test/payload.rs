@@ -61,6 +61,7 @@ pub(super) fn random(state: &mut u64) -> u32 {
     (state.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) as u32
 }
 
+/// Reads the payloads from the file at `path`.
 fn lines(parsed: &Parsed, path: &str) -> Result<Vec<Vec<u8>>, Exception> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.into());
     say(&format!("Reading payloads from: {}\n", absolute.display()));
@@ -81,8 +82,9 @@ fn split(bytes: Vec<u8>, delimiter: &str) -> Result<Vec<Vec<u8>>, Exception> {
     // Without a byte-order mark the file may be binary, so its bytes are sent as they are.
     let is_marked =
         matches!(bytes[..], [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-    let text = is_marked.then(|| encoding::decode(&bytes)).flatten();
+    let text = if is_marked { encoding::decode(&bytes) } else { None };
     let bytes = text.map_or(bytes, String::into_bytes);
+
     let mut parts = Separator::new(delimiter).split(&bytes)?;
     parts.pop_if(|last| last.is_empty());
     let skipped = usize::from(parts.first().is_some_and(|first| first.is_empty()));

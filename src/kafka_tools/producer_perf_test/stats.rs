@@ -12,7 +12,9 @@ const SAMPLES_MAX: u64 = 500_000;
 struct Sums {
     count: u64,
     bytes: u64,
+    /// The sum of the latencies of all records.
     latency_ms: u64,
+    /// The greatest latency.
     max_ms: u32,
 }
 
@@ -36,13 +38,16 @@ impl Sums {
 /// The statistics of a run, in total and for the current interval.
 pub(super) struct Stats {
     start: Instant,
+    /// The latency of one in this many records is kept in `samples`.
     sampling: u64,
+    /// The number of records counted so far.
     seen: u64,
     samples: Vec<u32>,
     total: Sums,
     window: Sums,
     window_start: Instant,
     interval: Duration,
+    /// Whether these are the statistics after the warm-up.
     steady: bool,
 }
 
@@ -74,7 +79,7 @@ impl Stats {
     }
 
     /// Prints the line for the current interval if the interval is over.
-    pub(super) fn tell_in_time(&mut self) {
+    pub(super) fn print_if_due(&mut self) {
         let elapsed = self.window_start.elapsed();
         if elapsed < self.interval {
             return;
@@ -96,9 +101,9 @@ impl Stats {
     }
 
     /// Prints the summary of the whole run.
-    pub(super) fn tell_total(&mut self) {
+    pub(super) fn print_total(&mut self) {
         self.samples.sort_unstable();
-        let at = |part: f64| {
+        let percentile = |part: f64| {
             let index = (self.samples.len() as f64 * part) as usize;
             self.samples.get(index).copied().unwrap_or(0)
         };
@@ -109,10 +114,10 @@ impl Stats {
              {:.2} ms max latency, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.\n",
             self.total.count,
             f64::from(self.total.max_ms),
-            at(0.5),
-            at(0.95),
-            at(0.99),
-            at(0.999)
+            percentile(0.5),
+            percentile(0.95),
+            percentile(0.99),
+            percentile(0.999)
         ));
     }
 }

@@ -23,6 +23,8 @@ const MOVE_TIMEOUT_MS: i64 = 10_000;
 /// The backoff before brokers are asked again to move replicas that they do not have yet.
 const MOVE_RETRY: Duration = Duration::from_millis(100);
 
+/// Checks the reassignment in the file, prints the current assignment for a rollback, sets the
+/// throttles, and starts the moves between brokers and between log directories.
 pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
     let (proposed, dirs) = files::parse(&text)?;
@@ -31,33 +33,39 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
         return Err(Exception::plain(EXISTING));
     }
     check_brokers(cluster, &proposed).await?;
+
     let topics: BTreeSet<_> = proposed.keys().map(|partition| partition.topic.clone()).collect();
     let mut current =
         state::assignment_of(cluster, &topics.into_iter().collect::<Vec<_>>()).await?;
     current.retain(|partition, _| proposed.contains_key(partition));
-    let unknown: Vec<_> = proposed.keys().filter(|one| !current.contains_key(one)).collect();
+    let unknown: Vec<_> =
+        proposed.keys().filter(|partition| !current.contains_key(partition)).collect();
     if !unknown.is_empty() {
         let why = format!("Unable to find partition: {}", joined(unknown));
         return Err(state::unknown_partition(why));
     }
-    let now_dirs = state::log_dirs(cluster, &current).await?.current;
+
+    let current_dirs = state::log_dirs(cluster, &current).await?.current;
     // Print the current assignment before any change: the user needs it for a rollback.
     say(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
-        files::write(&current, &now_dirs)
+        files::write(&current, &current_dirs)
     ));
+
     // Set the throttles first, or replication would start at full speed.
     let moves = throttle::moves(&ongoing, &current, &proposed);
     set_throttles(cluster, given, &moves, &dirs).await?;
-    let allows = !given.has("disallow-replication-factor-change");
+
+    let allows_factor_change = !given.has("disallow-replication-factor-change");
     let targets = proposed.iter().map(|(partition, nodes)| (partition, Some(nodes.clone())));
-    let refused = reassignments::reassign(cluster, targets.collect(), allows).await?;
+    let refused = reassignments::reassign(cluster, targets.collect(), allows_factor_change).await?;
     if !refused.is_empty() {
         return Err(Exception::plain(format!(
             "Error reassigning partition(s):\n{}",
-            lines(refused)
+            format_refusals(refused)
         )));
     }
+
     let ending = plural(proposed.len());
     say(&format!(
         "Successfully started partition reassignment{ending} for {}\n",
@@ -66,16 +74,19 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
     move_replicas(cluster, given, &dirs).await
 }
 
+/// Checks that every broker in `proposed` belongs to the cluster.
 async fn check_brokers(cluster: &mut Cluster, proposed: &Assignment) -> Result<(), Exception> {
     let described = cluster.describe(false, false).await?;
-    let known: BTreeSet<NodeId> = described.brokers.iter().map(|node| node.broker_id).collect();
+    let registered: BTreeSet<NodeId> =
+        described.brokers.iter().map(|node| node.broker_id).collect();
     let named: BTreeSet<NodeId> = proposed.values().flatten().copied().collect();
-    match named.difference(&known).next() {
+    match named.difference(&registered).next() {
         Some(unknown) => Err(Exception::plain(format!("Unknown broker id {unknown}"))),
         None => Ok(()),
     }
 }
 
+/// Sets the throttles that the options ask for, on the brokers that take part in the moves.
 async fn set_throttles(
     cluster: &mut Cluster,
     given: &Given,
@@ -102,9 +113,12 @@ async fn set_throttles(
     Ok(())
 }
 
-fn lines(refused: Refused) -> String {
-    let lines = refused.into_iter().map(|(partition, error)| format!("{partition}: {error}"));
-    lines.collect::<Vec<_>>().join("\n")
+fn format_refusals(refused: Refused) -> String {
+    refused
+        .into_iter()
+        .map(|(partition, error)| format!("{partition}: {error}"))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Starts the moves between log directories. A broker creates a new replica only shortly after the reassignment begins,
@@ -128,6 +142,7 @@ async fn move_replicas(
                 pending.insert((partition, node), path);
             }
         }
+
         if pending.is_empty() {
             return Ok(());
         }
@@ -165,6 +180,8 @@ async fn begin_move(
     Ok(true)
 }
 
+/// Cancels the reassignments and the moves between log directories that the file names, and
+/// removes the throttles unless they are to be preserved.
 pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
     let (target, dirs) = files::parse(&text)?;
@@ -178,9 +195,9 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
         reassignments::reassign(cluster, targets, true).await?
     };
     if !refused.is_empty() {
-        let lines = lines(refused);
         return Err(Exception::plain(format!(
-            "Error cancelling partition reassignment(s) for:\n{lines}"
+            "Error cancelling partition reassignment(s) for:\n{}",
+            format_refusals(refused)
         )));
     }
     if active.is_empty() {
@@ -190,22 +207,25 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
         let list = joined(active);
         say(&format!("Successfully cancelled partition reassignment{ending} for: {list}\n"));
     }
+
+    // A move between log directories is cancelled by moving the replica to where it is.
     let replica_dirs = if dirs.is_empty() {
         state::ReplicaDirs::default()
     } else {
         state::log_dirs(cluster, &target).await?
     };
-    let moving = |replica: &&(TopicPartition, NodeId)| replica_dirs.future.contains_key(replica);
-    let back = |replica: &(TopicPartition, NodeId)| {
-        Some((replica.clone(), replica_dirs.current.get(replica)?.clone()))
-    };
-    let back: LogDirs = dirs.keys().filter(moving).filter_map(back).collect_map();
+    let back: LogDirs = dirs
+        .keys()
+        .filter(|replica| replica_dirs.future.contains_key(*replica))
+        .filter_map(|replica| Some((replica.clone(), replica_dirs.current.get(replica)?.clone())))
+        .collect_map();
     if back.is_empty() {
         // Kafka's tool prints no newline here either.
         say("None of the specified partition moves are active.");
     } else {
         move_replicas(cluster, given, &back).await?;
     }
+
     if !given.has("preserve-throttles") {
         throttle::clear(cluster, &target).await?;
     }

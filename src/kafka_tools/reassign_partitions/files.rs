@@ -45,6 +45,7 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
             twice.insert(partition);
         }
     }
+
     if assignment.is_empty() {
         return Err(Exception::plain("Partition reassignment list cannot be empty"));
     }
@@ -59,14 +60,14 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
             "Partition reassignment contains duplicate topic partitions: {twice}"
         )));
     }
-    let doubled: Vec<_> = assignment
-        .iter()
-        .filter_map(|(partition, replicas)| {
-            let again = duplicates(replicas);
-            (!again.is_empty())
-                .then(|| format!("{partition} contains multiple entries for {}", joined(again)))
-        })
-        .collect();
+
+    let mut doubled = Vec::new();
+    for (partition, replicas) in &assignment {
+        let repeated = duplicates(replicas);
+        if !repeated.is_empty() {
+            doubled.push(format!("{partition} contains multiple entries for {}", joined(repeated)));
+        }
+    }
     if !doubled.is_empty() {
         let doubled = doubled.join("; ");
         return Err(Exception::plain(format!("A partition has the same broker twice: {doubled}")));
@@ -74,15 +75,14 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
     Ok((assignment, dirs))
 }
 
+/// A partition in the file, its replicas, and the log directory of each replica.
 type Entry = (TopicPartition, Vec<NodeId>, Vec<String>);
 
 fn entries(text: &str) -> Result<Vec<Entry>, Exception> {
     if text.trim().is_empty() {
-        return Err(not_json("The input string shouldn't be empty"));
+        return Err(Exception::plain("The input string shouldn't be empty"));
     }
-    let file =
-        json::parse(text).map_err(|why| not_json(&format!("The file is not valid JSON: {why}")))?;
-    check_version(&file)?;
+    let file = parse_file(text)?;
     json::entries(&file, "partitions", entry)
 }
 
@@ -95,7 +95,7 @@ fn entry(entry: &Value) -> Result<Entry, Exception> {
         None => vec![ANY.to_owned(); replicas.len()],
     };
     if dirs.len() != replicas.len() {
-        let listed = |all: Vec<String>| all.join(", ");
+        let listed = |names: Vec<String>| names.join(", ");
         return Err(Exception::plain(format!(
             "The replicas [{}] and the log_dirs [{}] of {partition} differ in number",
             listed(replicas.iter().map(ToString::to_string).collect()),
@@ -105,22 +105,19 @@ fn entry(entry: &Value) -> Result<Entry, Exception> {
     Ok((partition, replicas, dirs))
 }
 
-fn check_version(file: &Value) -> Result<(), Exception> {
-    match json::version(file)? {
-        1 => Ok(()),
-        version => Err(not_json(&format!("Not supported version field value {version}"))),
+/// Parses the JSON of a file, and checks its version.
+fn parse_file(text: &str) -> Result<Value, Exception> {
+    let file = json::parse(text)
+        .map_err(|why| Exception::plain(format!("The file is not valid JSON: {why}")))?;
+    match json::version(&file)? {
+        1 => Ok(file),
+        version => Err(Exception::plain(format!("Not supported version field value {version}"))),
     }
-}
-
-fn not_json(why: &str) -> Exception {
-    Exception::plain(why)
 }
 
 /// The topics that `--topics-to-move-json-file` names.
 pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
-    let file =
-        json::parse(text).map_err(|why| not_json(&format!("The file is not valid JSON: {why}")))?;
-    check_version(&file)?;
+    let file = parse_file(text)?;
     if json::optional(&file, "topics")?.is_none() {
         return Ok(Vec::new());
     }

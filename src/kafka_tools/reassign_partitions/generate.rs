@@ -9,28 +9,32 @@ use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
 use vltava_tools::options::{Exception, Given};
 use vltava_tools::{say, tool, user_file};
 
+/// Prints the current assignment of the topics in the file, and a proposal that uses the running
+/// brokers of `--broker-list`.
 pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let text = user_file::read_text(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
-    let brokers = brokers(given.value("broker-list")?.unwrap_or_default())?;
+    let brokers = parse_brokers(given.value("broker-list")?.unwrap_or_default())?;
     let topics = files::topics(&text)?;
     let current = state::assignment_of(cluster, &topics).await?;
+
     let heeds_racks = !given.has("disable-rack-aware");
     let running = cluster.metadata(Some(&[]), false).await?.brokers.into_iter();
     let usable: Vec<_> = running
         .filter(|broker| brokers.contains(&broker.node_id))
         .map(|broker| UsableBroker {
             id: broker.node_id,
-            rack: broker.rack.filter(|_| heeds_racks),
+            rack: if heeds_racks { broker.rack } else { None },
             fenced: false,
         })
         .collect();
-    let absent = joined(brokers.iter().filter(|id| !usable.iter().any(|it| it.id == **id)));
+    let absent = joined(brokers.iter().filter(|id| !usable.iter().any(|broker| broker.id == **id)));
     let proposed = spread(&current, &usable).map_err(|thrown| match absent.as_str() {
         "" => thrown,
         _ => Exception::plain(format!(
             "{thrown}\nThese brokers of --broker-list are unknown or down: {absent}."
         )),
     })?;
+
     let dirs = state::log_dirs(cluster, &current).await?.current;
     say(&format!("Current partition replica assignment\n{}\n\n", files::write(&current, &dirs)));
     let proposed = files::write(&proposed, &LogDirs::new());
@@ -38,7 +42,7 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
     Ok(())
 }
 
-fn brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
+fn parse_brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
     let number =
         |text: &str| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text));
     let brokers =
@@ -55,7 +59,7 @@ fn brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
 /// Places each topic anew. A partition keeps its number of replicas, and the same input gives the same plan.
 fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
     let rackless: Vec<_> =
-        brokers.iter().filter(|one| one.rack.is_none()).map(|one| one.id).collect();
+        brokers.iter().filter(|broker| broker.rack.is_none()).map(|broker| broker.id).collect();
     if !rackless.is_empty() && rackless.len() < brokers.len() {
         let why = format!(
             "These brokers have no rack, and others have one: {}. Set their broker.rack, or add --disable-rack-aware.",
@@ -63,22 +67,25 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
         );
         return Err(Exception::plain(why));
     }
+
     let topics =
         by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));
     let mut proposed = Assignment::new();
     let mut random = Random::new(0);
     for (topic, partitions) in topics {
-        let most = partitions.iter().map(|(_, factor)| *factor).max().unwrap_or(0);
-        let placed =
-            place(brokers, partitions.len(), i16::try_from(most).unwrap_or(i16::MAX), &mut random)
-                .map_err(|error| {
-                    // An error with this class would advise --replication-factor, which this tool lacks.
-                    Exception::plain(format!(
-                        "{}: {}",
-                        tool::exception_class(error.code),
-                        error.text()
-                    ))
-                })?;
+        // Place every partition with the topic's largest replication factor, then cut each to its
+        // own.
+        let max_factor = partitions.iter().map(|(_, factor)| *factor).max().unwrap_or(0);
+        let placed = place(
+            brokers,
+            partitions.len(),
+            i16::try_from(max_factor).unwrap_or(i16::MAX),
+            &mut random,
+        )
+        .map_err(|error| {
+            // An error with this class would advise --replication-factor, which this tool lacks.
+            Exception::plain(format!("{}: {}", tool::exception_class(error.code), error.text()))
+        })?;
         for ((partition, factor), mut replicas) in partitions.into_iter().zip(placed) {
             replicas.truncate(factor);
             proposed.insert(TopicPartition::new(topic, partition), replicas);

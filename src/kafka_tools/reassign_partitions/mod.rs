@@ -26,14 +26,15 @@ type LogDirs = BTreeMap<(TopicPartition, NodeId), String>;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let copy =
-        |thrown: &Exception| vltava_tools::output::say_to_scripts(&format!("Error: {thrown}\n"));
-    let outcome =
-        options::parse(&USAGE, args).and_then(|options| Ok(act(&options).inspect_err(copy)?));
+    let outcome = options::parse(&USAGE, args).and_then(|options| {
+        Ok(run_action(&options).inspect_err(|thrown| {
+            vltava_tools::output::say_to_scripts(&format!("Error: {thrown}\n"))
+        })?)
+    });
     tool::outcome(outcome, &USAGE)
 }
 
-fn act(options: &Options) -> Result<(), Exception> {
+fn run_action(options: &Options) -> Result<(), Exception> {
     let mut cluster = tool::admin_cluster(&options.given, options.server())?;
     let cluster = &mut cluster;
     tool::run(async {
@@ -47,6 +48,7 @@ fn act(options: &Options) -> Result<(), Exception> {
     })
 }
 
+/// Prints the reassignments that are in progress.
 async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
     let ongoing = reassignments::ongoing(cluster).await?;
     if ongoing.is_empty() {

@@ -13,6 +13,7 @@ pub(super) enum Action {
     List,
 }
 
+/// An action, with the options that it needs and the other options that it takes.
 struct Rule {
     name: &'static str,
     action: Action,
@@ -68,7 +69,7 @@ const ACTIONS: [Rule; 5] = [
 ];
 
 /// The options that are valid only for some actions.
-const SOME: [&str; 13] = [
+const ACTION_OPTIONS: [&str; 13] = [
     "additional",
     "bootstrap-controller",
     "broker-list",
@@ -107,6 +108,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
             "Command must include exactly one action: --generate, --execute, --verify, --cancel, --list",
         );
     };
+
     match (given.has("bootstrap-server"), given.has("bootstrap-controller")) {
         (true, true) => {
             return stop("--bootstrap-server and --bootstrap-controller exclude each other");
@@ -116,9 +118,10 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         }
         _ => {}
     }
+
     given.require(rule.required)?;
     let allowed = |name: &&str| rule.required.contains(name) || rule.permitted.contains(name);
-    if let Some(other) = SOME.iter().find(|name| given.has(name) && !allowed(name)) {
+    if let Some(other) = ACTION_OPTIONS.iter().find(|name| given.has(name) && !allowed(name)) {
         return stop(format!("Option \"[{other}]\" can't be used with action \"[{}]\"", rule.name));
     }
     Ok(Options { action: rule.action, given })

@@ -50,7 +50,7 @@ async fn replicas_of(
 }
 
 /// The current replicas of the partitions of `wanted` that exist.
-pub(super) async fn assignment_now(
+pub(super) async fn current_assignment(
     cluster: &mut Cluster,
     wanted: &Assignment,
 ) -> Result<Assignment, Exception> {
@@ -79,18 +79,22 @@ pub(super) async fn log_dirs(
             brokers.entry(node).or_default().push(partition.clone());
         }
     }
-    let mut found = ReplicaDirs::default();
+
+    let mut replica_dirs = ReplicaDirs::default();
     for (broker, partitions) in brokers {
         let Ok(answer) = log_dirs::describe(cluster, broker, Some(&partitions)).await else {
             continue;
         };
         for dir in &answer.results {
             for (partition, replica) in log_dirs::replicas(dir) {
-                let dirs =
-                    if replica.is_future_key { &mut found.future } else { &mut found.current };
+                let dirs = if replica.is_future_key {
+                    &mut replica_dirs.future
+                } else {
+                    &mut replica_dirs.current
+                };
                 dirs.insert((partition, broker), dir.log_dir.clone());
             }
         }
     }
-    Ok(found)
+    Ok(replica_dirs)
 }

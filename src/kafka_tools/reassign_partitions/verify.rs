@@ -13,9 +13,9 @@ use vltava_tools::{say, user_file};
 pub(super) async fn verify(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
     let (target, dirs) = files::parse(&text)?;
-    let parts_done = partitions(cluster, &target).await?;
-    let moves_done = moves(cluster, &target, &dirs).await?;
-    if parts_done && moves_done && !given.has("preserve-throttles") {
+    let partitions_done = verify_partitions(cluster, &target).await?;
+    let moves_done = verify_moves(cluster, &target, &dirs).await?;
+    if partitions_done && moves_done && !given.has("preserve-throttles") {
         throttle::clear(cluster, &target).await?;
     }
     Ok(())
@@ -23,14 +23,15 @@ pub(super) async fn verify(cluster: &mut Cluster, given: &Given) -> Result<(), E
 
 /// Prints the state of each partition. Returns whether no partition of the whole cluster moves any more: until then the
 /// brokers' throttles stay, because partitions that are not in the file may need them.
-async fn partitions(cluster: &mut Cluster, target: &Assignment) -> Result<bool, Exception> {
+async fn verify_partitions(cluster: &mut Cluster, target: &Assignment) -> Result<bool, Exception> {
     let ongoing = reassignments::ongoing(cluster).await?;
-    let still: Assignment = target
+    let not_moving: Assignment = target
         .iter()
-        .filter(|(p, _)| !ongoing.contains_key(p))
-        .map(|(p, r)| (p.clone(), r.clone()))
+        .filter(|(partition, _)| !ongoing.contains_key(partition))
+        .map(|(partition, replicas)| (partition.clone(), replicas.clone()))
         .collect_map();
-    let current = state::assignment_now(cluster, &still).await?;
+    let current = state::current_assignment(cluster, &not_moving).await?;
+
     let mut lines = "Status of partition reassignment:\n".to_owned();
     for (partition, wanted) in target {
         let list = |nodes: &[NodeId]| super::joined(nodes);
@@ -53,7 +54,7 @@ async fn partitions(cluster: &mut Cluster, target: &Assignment) -> Result<bool, 
 }
 
 /// Prints the state of each move between log directories. Returns whether all are complete.
-async fn moves(
+async fn verify_moves(
     cluster: &mut Cluster,
     target: &Assignment,
     dirs: &LogDirs,
@@ -62,6 +63,7 @@ async fn moves(
         say("\n");
         return Ok(true);
     }
+
     let replica_dirs = state::log_dirs(cluster, target).await?;
     let mut done = true;
     let mut by_node: Vec<_> = dirs.iter().collect();
@@ -72,6 +74,7 @@ async fn moves(
         let current = replica_dirs.current.get(replica);
         let future = replica_dirs.future.get(replica);
         done &= current.is_some() && future.is_none();
+
         // The path in the file may have a slash at its end. Brokers leave that out.
         let is_wanted = |dir: &str| Path::new(dir) == Path::new(wanted);
         say(&match (current, future) {
@@ -144,7 +147,7 @@ mod tests {
             let time_limit = Duration::from_secs(20);
             let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
             let target = Assignment::from([(TopicPartition::new("t", 0), vec![1])]);
-            assert_eq!(partitions(&mut cluster, &target).await, Ok(is_over));
+            assert_eq!(verify_partitions(&mut cluster, &target).await, Ok(is_over));
         }
     }
 }

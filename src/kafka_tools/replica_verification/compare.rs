@@ -30,8 +30,8 @@ pub(super) enum CompareError {
     Unreadable(String),
 }
 
-/// Compares the replicas from `position` up to the high watermark, and prints the differences. Returns the offset up to
-/// which all replicas were compared.
+/// Compares the replicas from `position` up to the high watermark, and passes each difference to
+/// `report`. Returns the offset up to which all replicas were compared.
 pub(super) fn compare(
     topic_partition: &TopicPartition,
     position: Offset,
@@ -42,6 +42,7 @@ pub(super) fn compare(
         .iter()
         .map(|(&node, copy)| (node, copy.high_watermark, split(&copy.bytes)))
         .collect();
+
     let mut next = position;
     loop {
         // Each round compares one batch of each replica. If one has no more, the next fetch starts at `next`.
@@ -60,35 +61,38 @@ pub(super) fn compare(
                     )));
                 }
             };
+
             // Replicas may differ in records that are not committed.
             if header.last_offset() >= *high_watermark {
                 is_in_all = false;
                 continue;
             }
-            match first {
-                None => first = Some((*node, header)),
-                Some((other, expected)) => {
-                    let one = expected.last_offset();
-                    let two = header.last_offset();
-                    if one != two {
-                        report(format!(
-                            "partition {topic_partition}: replica {other}'s offset {one} doesn't match replica {node}'s offset {two}"
-                        ));
-                        return Err(CompareError::Reported);
-                    }
-                    let ours = expected.crc;
-                    let theirs = header.crc;
-                    // Report a checksum mismatch and continue: the offsets agree, so later batches can still be
-                    // compared.
-                    if ours != theirs {
-                        report(format!(
-                            "partition {topic_partition} has unmatched checksum at offset {two}; replica {other}'s checksum {ours}; \
-                             replica {node}'s checksum {theirs}"
-                        ));
-                    }
-                }
+
+            let Some((other, expected)) = first else {
+                first = Some((*node, header));
+                continue;
+            };
+            let expected_offset = expected.last_offset();
+            let offset = header.last_offset();
+            if offset != expected_offset {
+                report(format!(
+                    "partition {topic_partition}: replica {other}'s offset {expected_offset} doesn't match replica {node}'s offset {offset}"
+                ));
+                return Err(CompareError::Reported);
+            }
+
+            // Report a checksum mismatch and continue: the offsets agree, so later batches can
+            // still be compared.
+            let expected_crc = expected.crc;
+            let crc = header.crc;
+            if crc != expected_crc {
+                report(format!(
+                    "partition {topic_partition} has unmatched checksum at offset {offset}; replica {other}'s checksum \
+                     {expected_crc}; replica {node}'s checksum {crc}"
+                ));
             }
         }
+
         match first {
             Some((_, header)) if is_in_all => next = header.next_offset(),
             _ => return Ok(next),

@@ -9,19 +9,22 @@ use vltava_tools::options::Exception;
 use vltava_tools::say;
 use vltava_tools::tool::IncludeList;
 
-/// The exit code if replicas differ, and if none does, but some could not be compared.
+/// The exit code if replicas differ.
 const DIFFERENT: i32 = 1;
+/// The exit code if no replicas differ, but some could not be compared.
 const UNKNOWN: i32 = 2;
 
 /// Compares the partitions of `topics`, one at a time. Returns the exit code.
 pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
-    let mut all = admin::topics::whole(cluster).await?.topics;
-    all.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut described = admin::topics::whole(cluster).await?.topics;
+    described.sort_by(|left, right| left.name.cmp(&right.name));
+
+    // The number of partitions with each result.
     let mut equal = 0;
     let mut different = 0;
     let mut unknown = 0;
     let mut alone = 0;
-    for mut topic in all {
+    for mut topic in described {
         let name = topic.name.take().unwrap_or_default();
         if !topics.includes(&name)? {
             continue;
@@ -30,12 +33,14 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
             unknown += 1;
             say(&format!("{name}: unknown: this user lacks the permission Describe on it\n"));
         }
+
         topic.partitions.sort_by_key(|partition| partition.partition_index);
         for partition in topic.partitions {
             if partition.replica_nodes.len() == 1 {
                 alone += 1;
                 continue;
             }
+
             let number = partition.partition_index;
             let question =
                 Question { topic_id: topic.topic_id, partition: number, subject: Subject::Verdict };
@@ -49,6 +54,7 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
                     say(&format!("{name}-{number}: {difference}\n"));
                     continue;
                 }
+                // The answer names the brokers that were compared, which must be all replicas.
                 Answer::Equal(brokers) => {
                     match partition.replica_nodes.iter().find(|node| !brokers.contains(node)) {
                         None => {
@@ -68,6 +74,7 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
             say(&format!("{name}-{number}: unknown: {why}\n"));
         }
     }
+
     if equal + different + unknown + alone == 0 {
         say("No topic matches --topics-include, or this user may describe none.\n");
         return Ok(UNKNOWN);
@@ -82,7 +89,8 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
     Ok(if unknown > 0 { UNKNOWN } else { 0 })
 }
 
-/// Asks the leader until it has an answer. None if the user lacks the permission.
+/// Asks the leader for its verdict, again and again while the comparison is pending. Returns
+/// `None` if the user lacks the permission.
 async fn ask(cluster: &mut Cluster, leader: NodeId, question: Question) -> Option<Answer> {
     if leader < 0 {
         return Some(Answer::Unknown("it has no leader".into()));

@@ -39,9 +39,10 @@ struct Options {
     topics: IncludeList,
     fetch_bytes: i32,
     max_wait_ms: i32,
+    /// The timestamp from which to verify; −1 for the latest offsets and −2 for the earliest.
     time: Millis,
     report_interval: Duration,
-    /// Whether the brokers compare the replicas, once.
+    /// Whether to compare the replicas once, by digests that the brokers compute.
     compares: bool,
 }
 
@@ -69,35 +70,40 @@ fn now() -> String {
 /// The partitions to verify, by the brokers with their replicas.
 type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
 
-/// Verifies until an error occurs, or once with `--compare`. An error that was already printed is returned as a
-/// terse exception.
+/// Verifies until an error occurs, or once with `--compare`. Returns the exit code. An error that
+/// was already printed is returned as an exception without a message.
 async fn verify(options: &Options) -> Result<i32, Exception> {
     let mut cluster = tool::cluster(&options.brokers, &options.properties, "replica-verification")?;
     if options.compares {
         return digests::compare(&mut cluster, &options.topics).await;
     }
-    let replicas = replicas(&mut cluster, options).await?;
+
+    let replicas = list_replicas(&mut cluster, options).await?;
     let partitions = replicas.values().flatten();
     let times = partitions.map(|partition| (partition.clone(), options.time)).collect_map();
     let mut positions = BTreeMap::new();
     for (partition, offset) in list_offsets(&mut cluster, &times, 0).await? {
         positions.insert(partition, offset?);
     }
+
     say(&format!("{}: verification process is started\n", now()));
     let mut reported = Instant::now();
     loop {
         let mut copies = fetch(&mut cluster, &replicas, &positions, options).await;
+        // The greatest lag behind a high watermark, with its partition and position.
         let mut worst: (Offset, Option<TopicPartition>, Offset) = (-1, None, -1);
         for (partition, position) in &mut positions {
             let copies = copies.remove(partition).unwrap_or_default();
-            *position = exception_of(compare(partition, *position, &copies, |line| {
+            *position = compare(partition, *position, &copies, |line| {
                 say(&format!("{}: {line}\n", now()));
-            }))?;
+            })
+            .map_err(to_exception)?;
             let latest = copies.values().map(|copy| copy.high_watermark).max().unwrap_or(-1);
             if latest - *position > worst.0 {
                 worst = (latest - *position, Some(partition.clone()), *position);
             }
         }
+
         if reported.elapsed() > options.report_interval {
             let (lag, partition, offset) = worst;
             let partition = partition.map_or("null".to_owned(), |partition| partition.to_string());
@@ -111,14 +117,15 @@ async fn verify(options: &Options) -> Result<i32, Exception> {
     }
 }
 
-fn exception_of(outcome: Result<Offset, CompareError>) -> Result<Offset, Exception> {
-    outcome.map_err(|error| match error {
+fn to_exception(error: CompareError) -> Exception {
+    match error {
         CompareError::Reported => Exception::plain(""),
         CompareError::Unreadable(why) => Exception::plain(why),
-    })
+    }
 }
 
-async fn replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, Exception> {
+/// Lists the partitions of the included topics, by the brokers that have their replicas.
+async fn list_replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, Exception> {
     let answer = cluster.metadata(None, false).await?;
     let mut replicas = Replicas::new();
     for topic in answer.topics {
@@ -140,6 +147,7 @@ async fn replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, 
     Ok(replicas)
 }
 
+/// What each broker has returned for each partition.
 type Copies = BTreeMap<TopicPartition, BTreeMap<NodeId, Copy>>;
 
 /// Fetches the next batches from every broker. A broker that does not answer contributes none.
@@ -149,8 +157,8 @@ async fn fetch(
     positions: &BTreeMap<TopicPartition, Offset>,
     options: &Options,
 ) -> Copies {
+    // Send all requests before waiting for any, so that the brokers answer in parallel.
     let mut answers = Vec::new();
-    let mut silent = false;
     for (&node, partitions) in replicas {
         let started = match cluster.node(node).await {
             Ok(connection) => {
@@ -164,31 +172,35 @@ async fn fetch(
         };
         answers.push((node, partitions, started));
     }
+
     let mut copies = Copies::new();
+    let mut has_failed = false;
     for (node, partitions, started) in answers {
         let outcome: Result<FetchResponse, ClientError> = match started {
             Ok((answer, _connection)) => answer.wait().await,
             Err(error) => Err(error),
         };
-        let mut found = match outcome {
+        let mut fetched = match outcome {
             Ok(answer) => {
                 BTreeMap::from_iter(fetch::named_partitions(cluster, partitions.iter(), answer))
             }
             Err(error) => {
                 tracing::warn!(node, %error, "a broker did not answer");
-                silent = true;
+                has_failed = true;
                 BTreeMap::new()
             }
         };
         for partition in partitions {
-            let copy = found.remove(partition).map_or_else(Copy::default, |data| Copy {
+            let copy = fetched.remove(partition).map_or_else(Copy::default, |data| Copy {
                 high_watermark: data.high_watermark,
                 bytes: data.records.unwrap_or_default(),
             });
             copies.entry(partition.clone()).or_default().insert(node, copy);
         }
     }
-    if silent {
+
+    // A broker that is down fails at once. Wait as a fetch would, so that the loop does not spin.
+    if has_failed {
         let wait = u64::try_from(options.max_wait_ms).unwrap_or(0);
         tokio::time::sleep(Duration::from_millis(wait)).await;
     }

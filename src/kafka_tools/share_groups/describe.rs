@@ -17,22 +17,23 @@ use vltava_tools::options::{Exception, Given};
 use vltava_tools::tool::joined;
 use vltava_tools::{complain, say};
 
+/// Prints the selected groups, in the view that the options ask for. The default is their offsets.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let mut names = SHARE.selected(cluster, given).await?;
     names.sort_unstable();
     let mut groups = Vec::new();
     for name in names {
-        let found = describe_group(cluster, &name).await;
-        groups.push(found.map_err(Exception::from)?);
+        groups.push(describe_group(cluster, &name).await.map_err(Exception::from)?);
     }
+
     let verbose = given.has("verbose");
     for (group, coordinator) in &groups {
         if given.has("members") {
-            if comment(group) && !group.members.is_empty() {
+            if print_state_note(group) && !group.members.is_empty() {
                 say(&members(group, verbose));
             }
         } else if given.has("state") {
-            comment(group);
+            print_state_note(group);
             say(&state(group, coordinator, verbose));
         } else {
             let positions = positions(cluster, &group.group_id).await?;
@@ -42,19 +43,20 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
     Ok(())
 }
 
-/// Describes a group. The error for a group that does not exist is GROUP_ID_NOT_FOUND.
+/// Describes a group, and returns its coordinator too. The error for a group that does not exist
+/// is GROUP_ID_NOT_FOUND.
 pub(super) async fn describe_group(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<(DescribedGroup, Node), ClientError> {
     let request =
         ShareGroupDescribeRequest { group_ids: vec![name.to_owned()], ..Default::default() };
-    let found = only_group(ask_group(cluster, name, &request).await?.groups)?;
-    Ok((found, cluster.coordinator(CoordinatorKind::Group, name).await?))
+    let group = only_group(ask_group(cluster, name, &request).await?.groups)?;
+    Ok((group, cluster.coordinator(CoordinatorKind::Group, name).await?))
 }
 
 /// Prints a note about a group without members. Returns whether the group exists.
-fn comment(group: &DescribedGroup) -> bool {
+fn print_state_note(group: &DescribedGroup) -> bool {
     let name = &group.group_id;
     match group.group_state.as_str() {
         "Dead" => print_error(&format!("Share group '{name}' does not exist.")),
@@ -73,15 +75,22 @@ fn offsets(
         return format!("\nShare group '{group}' has no offset information.\n");
     }
     let rows = Vec::from_iter(positions);
-    let table = Table::of(&rows)
+    let table = Table::new(&rows)
         .fit("GROUP", |_| group)
         .fit("TOPIC", |(place, _)| &place.topic)
         .fixed("PARTITION", 10, |(place, _)| place.partition)
         .when(verbose, |table| {
-            table.fixed("LEADER-EPOCH", 13, |(_, at)| or_dash(at.and_then(|at| at.leader_epoch)))
+            table.fixed("LEADER-EPOCH", 13, |(_, position)| {
+                or_dash(position.and_then(|position| position.leader_epoch))
+            })
         })
-        .fixed("START-OFFSET", 13, |(_, at)| or_dash(at.map(|at| at.start)));
-    format!("\n{}", table.last("LAG", |(_, at)| or_dash(at.and_then(|at| at.lag))))
+        .fixed("START-OFFSET", 13, |(_, position)| {
+            or_dash(position.map(|position| position.start))
+        });
+    format!(
+        "\n{}",
+        table.last("LAG", |(_, position)| or_dash(position.and_then(|position| position.lag)))
+    )
 }
 
 /// An assignment as `a:0,1;b:2`.
@@ -100,35 +109,35 @@ fn assigned(assignment: &Assignment) -> String {
 }
 
 fn members(group: &DescribedGroup, verbose: bool) -> String {
-    let mut all: Vec<_> = group.members.iter().collect();
-    all.sort_by(|one, other| one.member_id.cmp(&other.member_id));
-    let count = |all: &Assignment| -> usize {
-        all.topic_partitions.iter().map(|it| it.partitions.len()).sum()
+    let mut sorted: Vec<_> = group.members.iter().collect();
+    sorted.sort_by(|left, right| left.member_id.cmp(&right.member_id));
+    let count = |assignment: &Assignment| -> usize {
+        assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum()
     };
-    let table = Table::of(&all)
+    let table = Table::new(&sorted)
         .fit("GROUP", |_| &group.group_id)
-        .fit("CONSUMER-ID", |it| &it.member_id)
-        .fit("HOST", |it| &it.client_host)
-        .fit("CLIENT-ID", |it| &it.client_id)
-        .fixed("#PARTITIONS", 12, |it| count(&it.assignment))
-        .when(verbose, |table| table.fixed("MEMBER-EPOCH", 13, |it| it.member_epoch));
-    format!("\n{}", table.last("ASSIGNMENT", |it| assigned(&it.assignment)))
+        .fit("CONSUMER-ID", |member| &member.member_id)
+        .fit("HOST", |member| &member.client_host)
+        .fit("CLIENT-ID", |member| &member.client_id)
+        .fixed("#PARTITIONS", 12, |member| count(&member.assignment))
+        .when(verbose, |table| table.fixed("MEMBER-EPOCH", 13, |member| member.member_epoch));
+    format!("\n{}", table.last("ASSIGNMENT", |member| assigned(&member.assignment)))
 }
 
 fn state(group: &DescribedGroup, coordinator: &Node, verbose: bool) -> String {
     let Node { id, host, port } = coordinator;
-    let table = Table::of(std::slice::from_ref(group))
-        .fit("GROUP", |it| &it.group_id)
+    let table = Table::new(std::slice::from_ref(group))
+        .fit("GROUP", |group| &group.group_id)
         .at_least("COORDINATOR (ID)", 25, |_| format!("{host}:{port}  ({id})"))
-        .fixed("STATE", 15, |it| &it.group_state)
+        .fixed("STATE", 15, |group| &group.group_state)
         .when(verbose, |table| {
-            table.fixed("GROUP-EPOCH", 12, |it| it.group_epoch).fixed(
+            table.fixed("GROUP-EPOCH", 12, |group| group.group_epoch).fixed(
                 "ASSIGNMENT-EPOCH",
                 17,
-                |it| it.assignment_epoch,
+                |group| group.assignment_epoch,
             )
         });
-    format!("\n{}", table.last("#MEMBERS", |it| it.members.len()))
+    format!("\n{}", table.last("#MEMBERS", |group| group.members.len()))
 }
 
 #[cfg(test)]

@@ -23,13 +23,13 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(given) => given,
         Err(stop) => return tool::stopped(stop, &USAGE),
     };
-    match execute(&given, async |cluster| act(cluster, &given).await) {
+    match execute(&given, async |cluster| run_action(cluster, &given).await) {
         Ok(()) => 0,
         Err(failure) => failure.report("share", &USAGE),
     }
 }
 
-async fn act(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+async fn run_action(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     if given.has("list") {
         SHARE.list(cluster, given).await
     } else if given.has("describe") {

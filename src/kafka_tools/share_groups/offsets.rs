@@ -28,31 +28,36 @@ pub(super) struct Position {
     pub(super) lag: Option<i64>,
 }
 
-/// The position in each partition of a group; none where nothing was delivered yet.
+/// Fetches the position of a group in each of its partitions. It is `None` where nothing was
+/// delivered yet. Partitions with an error are left out.
 pub(super) async fn positions(
     cluster: &mut Cluster,
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, Option<Position>>, ClientError> {
     let mut positions = BTreeMap::new();
-    for (place, found) in groups::share_offsets(cluster, group).await? {
-        if found.error_code == 0 {
-            let position = Position {
-                start: found.start_offset,
-                leader_epoch: Some(found.leader_epoch).filter(|epoch| *epoch >= 0),
-                lag: Some(found.lag).filter(|lag| *lag >= 0),
-            };
-            positions.insert(place, Some(position).filter(|position| position.start >= 0));
+    for (place, offsets) in groups::share_offsets(cluster, group).await? {
+        if offsets.error_code != 0 {
+            continue;
         }
+        // Negative numbers stand for unknown values.
+        let position = Position {
+            start: offsets.start_offset,
+            leader_epoch: (offsets.leader_epoch >= 0).then_some(offsets.leader_epoch),
+            lag: (offsets.lag >= 0).then_some(offsets.lag),
+        };
+        positions.insert(place, (position.start >= 0).then_some(position));
     }
     Ok(positions)
 }
 
+/// Plans new start offsets for a group without members, and prints them. With `--execute` they
+/// are stored.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     // An invalid number is reported first, whatever the state of the group.
     given.number::<Offset>("to-offset")?;
     match describe_group(cluster, &group).await {
-        Ok((found, _)) if !["Empty", "Dead"].contains(&found.group_state.as_str()) => {
+        Ok((described, _)) if !["Empty", "Dead"].contains(&described.group_state.as_str()) => {
             return Err(Failure::Fatal(Exception::plain(format!(
                 "Share group '{group}' is not empty."
             ))));
@@ -62,6 +67,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         }
         _ => {}
     }
+
     let partitions = if given.has("topic") {
         existing_partitions(cluster, &given.values("topic")).await?
     } else {
@@ -69,6 +75,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         check_existing(cluster, &partitions).await?;
         partitions
     };
+
     let planned = match given.value("from-file")? {
         Some(path) => match plan_file::read(path, std::slice::from_ref(&group))?.remove(&group) {
             Some(wanted) => within_range(cluster, wanted).await?,
@@ -88,19 +95,25 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             plan(cluster, given, partitions, &current.collect_map()).await?
         }
     };
+
     if given.has("execute") {
         alter(cluster, &group, &planned).await?;
     }
     let planned =
         if planned.is_empty() { BTreeMap::new() } else { BTreeMap::from([(group, planned)]) };
-    say(&match given.has("export") {
-        true => exported(&planned, false),
-        false if planned.is_empty() => "\n".to_owned(),
-        false => table(&planned),
-    });
+    let text = if given.has("export") {
+        exported(&planned, false)
+    } else if planned.is_empty() {
+        "\n".to_owned()
+    } else {
+        table(&planned)
+    };
+    say(&text);
     Ok(())
 }
 
+/// Stores the start offsets. If partitions fail, the error is that of the first, with a list of
+/// all of them.
 async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), Exception> {
     let failed = BTreeMap::from_iter(groups::alter_share_offsets(cluster, group, offsets).await?);
     let places: Offsets = failed.keys().map(|place| (place.clone(), 0)).collect_map();
@@ -112,8 +125,10 @@ async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<
     Err(thrown)
 }
 
+/// Deletes the group's offsets in the named topics, and prints the outcome for each topic.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default();
+    // The error for each topic, if it has one.
     let mut topics: BTreeMap<&str, Option<ClientError>> =
         given.values("topic").into_iter().map(|topic| (topic, None)).collect_map();
     let topic = |topic: &&str| DeleteShareGroupOffsetsRequestTopic {
@@ -125,6 +140,7 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
         topics: topics.keys().map(topic).collect(),
         ..Default::default()
     };
+
     match ask_group(cluster, group, &request).await {
         Ok(answer) => {
             for result in answer.responses {
@@ -143,10 +159,11 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
             }
         }
     }
+
     let rows = Vec::from_iter(topics);
     let status =
-        |error: Option<_>| error.map_or("Successful".to_owned(), |it| format!("Error: {it}"));
-    let table = Table::of(&rows).fit("TOPIC", |(topic, _)| topic);
+        |error: Option<_>| error.map_or("Successful".to_owned(), |error| format!("Error: {error}"));
+    let table = Table::new(&rows).fit("TOPIC", |(topic, _)| topic);
     say(&format!("\n{}", table.last("STATUS", |(_, error)| status(error.as_ref()))));
     Ok(())
 }

@@ -17,6 +17,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     let given = usage.parse_some(args)?;
     check_available(&given)?;
     given.require(&["bootstrap-server"])?;
+
     let has = |name: &str| given.has(name);
     if has("describe") {
         check_describe(&given, &["members", "offsets", "state"])?;
@@ -55,6 +56,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
         require_one(&given, "reset-offsets", &SCENARIOS)?;
         given.exclude_each_other(&SCENARIOS)?;
     }
+
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("topic", &["list", "describe", "delete"])?;
     given.action(&ACTIONS, "--list, --describe, --delete, --reset-offsets, --delete-offsets.")?;

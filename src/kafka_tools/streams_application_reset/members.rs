@@ -9,6 +9,7 @@ use vltava_protocol::wire::messages::leave_group::{LeaveGroupRequest, MemberIden
 use vltava_tools::options::Exception;
 use vltava_tools::{say, tool};
 
+/// Fails if the application's group has members, unless `--force` allows removing them.
 pub(super) async fn ensure_none(
     cluster: &mut Cluster,
     options: &Options<'_>,
@@ -18,11 +19,12 @@ pub(super) async fn ensure_none(
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
             return ensure_no_streams_member(cluster, options).await;
         }
-        found => found?.members,
+        described => described?.members,
     };
     if members.is_empty() {
         return Ok(());
     }
+
     if !options.given.has("force") {
         return Err(Exception::plain(format!(
             "Consumer group '{id}' is still active, with the members {}. Stop the application first. If it has \
@@ -30,6 +32,7 @@ pub(super) async fn ensure_none(
             tool::joined(members.iter().map(|member| &member.id))
         )));
     }
+
     say(&format!("Force deleting all active members in the group: {id}\n"));
     if !options.is_dry {
         cluster.retry(async |cluster| remove(cluster, id, &members).await).await?;
@@ -37,7 +40,8 @@ pub(super) async fn ensure_none(
     Ok(())
 }
 
-/// A streams group (KIP-1071) is not found as a consumer group, but its members need their topics just as much.
+/// Fails if the application runs as a streams group (KIP-1071). Such a group is not found as a
+/// consumer group, but its members need their topics just as much.
 async fn ensure_no_streams_member(
     cluster: &mut Cluster,
     options: &Options<'_>,
@@ -62,6 +66,7 @@ async fn ensure_no_streams_member(
     }
 }
 
+/// Removes `members` from the group, on their behalf.
 async fn remove(cluster: &mut Cluster, group: &str, members: &[Member]) -> Result<(), ClientError> {
     let identity = |member: &Member| MemberIdentity {
         member_id: member.id.clone(),
@@ -72,6 +77,7 @@ async fn remove(cluster: &mut Cluster, group: &str, members: &[Member]) -> Resul
     let members = members.iter().map(identity).collect();
     let request = LeaveGroupRequest { group_id: group.to_owned(), members, ..Default::default() };
     let answer = cluster.group_coordinator(group).await?.ask(&request).await?;
+
     let codes = answer.members.iter().map(|member| member.error_code).chain([answer.error_code]);
     // A member's session may have ended meanwhile.
     let mut failures = codes.filter(|code| *code != ErrorCode::UnknownMemberId.code());

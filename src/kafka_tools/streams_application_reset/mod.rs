@@ -21,8 +21,11 @@ struct Options<'a> {
     given: &'a Given,
     /// The application's id, which is also that of its group.
     id: &'a str,
+    /// The topics that are rewound.
     input: Vec<&'a str>,
+    /// The topics that are skipped to their end.
     intermediate: Vec<&'a str>,
+    /// The internal topics to delete; empty to delete all of them.
     internal: Vec<&'a str>,
     is_dry: bool,
     properties: Properties,
@@ -33,6 +36,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     tool::outcome(execute(args), &USAGE)
 }
 
+/// Reads the command line, and resets the application.
 fn execute(args: &[String]) -> Result<(), Stop> {
     let given = USAGE.parse(args)?;
     given.require(&["application-id"])?;
@@ -41,6 +45,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     if given.has("config-file") {
         say("Option --config-file is deprecated: its new name is --command-config.\n");
     }
+
     let list = |name| {
         let topics = given.values(name).into_iter().flat_map(|list| list.split(','));
         topics.filter(|topic| !topic.is_empty()).collect()
@@ -54,16 +59,22 @@ fn execute(args: &[String]) -> Result<(), Stop> {
         is_dry: given.has("dry-run"),
         properties: tool::properties_given(&given, &FILES, &[])?,
     };
+
     // The file is often the application's own, with the settings of all its clients.
     client_config::accept(options.properties.iter().map(|(name, _)| name));
     let servers = given.value("bootstrap-server")?.unwrap_or("localhost:9092");
     let in_file = tool::property(&options.properties, "bootstrap.servers");
-    let is_other = in_file.is_some_and(|it| it.trim().replace("127.0.0.1", "localhost") != servers);
-    if is_other && !given.has("bootstrap-server") && !vltava_tools::convention::is_kafkas() {
+    let names_other_brokers =
+        in_file.is_some_and(|address| address.trim().replace("127.0.0.1", "localhost") != servers);
+    if names_other_brokers
+        && !given.has("bootstrap-server")
+        && !vltava_tools::convention::is_kafkas()
+    {
         let why =
             format!("The file names other brokers than the default, {servers}. Add -b HOST:PORT.");
         return Err(Exception::plain(why).into());
     }
+
     let mut cluster = tool::cluster(servers, &options.properties, "adminclient-1")?;
     tool::run(reset(&mut cluster, &options)).map_err(|failure| match failure {
         Failure::Usage(why) => Stop::Usage(why),
@@ -74,18 +85,22 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     })
 }
 
+/// Makes sure that the application has stopped, resets its offsets, and deletes its internal
+/// topics.
 async fn reset(cluster: &mut Cluster, options: &Options<'_>) -> Result<(), Failure> {
     let mut topics = admin::topics::names(cluster).await?;
     topics.sort_unstable();
     // A wrong --internal-topics is found before anything has changed.
     let internal = internal_topics(cluster, options, &topics).await?;
     members::ensure_none(cluster, options).await?;
+
     if options.is_dry {
         say(
             "----Dry run displays the actions which will be performed when running Streams Reset Tool----\n",
         );
     }
     offsets::reset(cluster, options, &topics).await?;
+
     let choice = if options.internal.is_empty() { "inferred" } else { "specified" };
     say(&format!("Deleting {choice} internal topics [{}]\n", internal.join(", ")));
     if !options.is_dry && !internal.is_empty() {
@@ -96,29 +111,35 @@ async fn reset(cluster: &mut Cluster, options: &Options<'_>) -> Result<(), Failu
     Ok(())
 }
 
-/// Those of `topics` that are to be deleted.
+/// Returns which of `topics` are to be deleted: those of `--internal-topics`, or else all that
+/// are named like the application's internal topics.
 async fn internal_topics(
     cluster: &mut Cluster,
     options: &Options<'_>,
     topics: &[String],
 ) -> Result<Vec<String>, Exception> {
     let is_read = |topic| options.input.contains(&topic) || options.intermediate.contains(&topic);
-    let mut found: Vec<_> = topics
+    let mut internal: Vec<_> = topics
         .iter()
-        .filter(|it| is_internal(options.id, it) && !is_read(it.as_str()))
+        .filter(|topic| is_internal(options.id, topic) && !is_read(topic.as_str()))
         .cloned()
         .collect();
-    if let Some(other) = options.internal.iter().find(|name| !found.iter().any(|it| it == *name)) {
+
+    if let Some(other) =
+        options.internal.iter().find(|name| !internal.iter().any(|topic| topic == *name))
+    {
         return Err(Exception::plain(format!(
             "{other} is no internal topic of this application. --dry-run without --internal-topics lists them."
         )));
     }
     if !options.internal.is_empty() {
-        found.retain(|topic| options.internal.contains(&topic.as_str()));
-        return Ok(found);
+        internal.retain(|topic| options.internal.contains(&topic.as_str()));
+        return Ok(internal);
     }
+
+    // The topics of an application `app-2` are also named like those of `app`, and must stay.
     let groups = admin::groups::every_group(cluster).await?;
-    found.retain(|topic| {
+    internal.retain(|topic| {
         let mut ids = groups.iter().map(|group| &group.group_id);
         let Some(other) = ids.find(|id| id.len() > options.id.len() && may_own(id, topic)) else {
             return true;
@@ -128,7 +149,7 @@ async fn internal_topics(
         ));
         false
     });
-    Ok(found)
+    Ok(internal)
 }
 
 /// Whether `topic` consists of the application's id, the name of a store or an operator, and an internal ending.

@@ -26,7 +26,8 @@ pub(super) const TARGETS: [&str; 7] = [
     "shift-by",
 ];
 
-/// Resets the input topics, and skips to the end of the intermediate ones. `topics` are those that exist.
+/// Resets the input topics, and skips to the end of the intermediate topics. `topics` are all
+/// topics that exist.
 pub(super) async fn reset(
     cluster: &mut Cluster,
     options: &Options<'_>,
@@ -47,6 +48,7 @@ pub(super) async fn reset(
             say(&format!("{title} topics [{}]\n", named.join(", ")));
         }
     }
+
     let input = existing("input", input, topics);
     let mut intermediate = existing("intermediate", intermediate, topics);
     intermediate.retain(|topic| !input.contains(topic));
@@ -62,6 +64,7 @@ pub(super) async fn reset(
             say(&format!("Topic: {topic} Partition: {partition} Offset: {offset}\n"));
         }
     }
+
     if !intermediate.is_empty() {
         say(&format!(
             "Following intermediate topics offsets will be reset to end (for consumer group {id})\n"
@@ -69,9 +72,12 @@ pub(super) async fn reset(
         let partitions = existing_partitions(cluster, &intermediate).await?;
         let mut ends = end_offsets(cluster, &partitions).await?;
         keep_stable(cluster, options, &mut ends).await?;
-        in_order(&ends).for_each(|(place, _)| say(&format!("Topic: {}\n", place.topic)));
+        for (place, _) in in_order(&ends) {
+            say(&format!("Topic: {}\n", place.topic));
+        }
         offsets.extend(ends);
     }
+
     if offsets.is_empty() {
         return Ok(());
     }
@@ -83,18 +89,22 @@ pub(super) async fn reset(
     Ok(())
 }
 
-/// The `named` topics that exist. Others are reported, and the tool fails at its end.
+/// Returns the `named` topics that exist. Missing topics are reported, and make the tool fail at
+/// its end.
 fn existing<'a>(kind: &str, named: &[&'a str], topics: &[String]) -> Vec<&'a str> {
-    let (found, missing): (Vec<&str>, Vec<&str>) =
+    let (present, missing): (Vec<&str>, Vec<&str>) =
         named.iter().partition(|name| topics.iter().any(|topic| topic == *name));
     if !missing.is_empty() {
         output::note_failure();
         say(&format!("Following {kind} topics are not found, skipping them\n"));
-        missing.iter().for_each(|topic| say(&format!("Topic: {topic}\n")));
+        for topic in missing {
+            say(&format!("Topic: {topic}\n"));
+        }
     }
-    found
+    present
 }
 
+/// Returns the offsets that the options choose for `partitions`; by default their beginnings.
 async fn targets(
     cluster: &mut Cluster,
     options: &Options<'_>,
@@ -131,12 +141,13 @@ async fn positions(
             Reset::Younger(age) => Clock::System.now().saturating_sub(age),
         };
         positions = end_offsets(cluster, partitions).await?;
-        let found = offsets_at(cluster, partitions, time).await?;
-        positions.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
+        let at_time = offsets_at(cluster, partitions, time).await?;
+        positions.extend(at_time.into_iter().filter(|(_, offset)| *offset >= 0));
         keep_stable(cluster, options, &mut positions).await?;
     }
-    let known = committed(cluster, options.id, Some(partitions)).await?;
-    positions.extend(known.into_iter().map(|(place, known)| (place, known.offset)));
+
+    let committed = committed(cluster, options.id, Some(partitions)).await?;
+    positions.extend(committed.into_iter().map(|(place, committed)| (place, committed.offset)));
     Ok(positions)
 }
 
@@ -164,6 +175,7 @@ fn parse_plan(text: &str, partitions: &[TopicPartition]) -> Result<Offsets, Exce
         let (partition, offset) = numbers.trim_end_matches(',').split_once(',')?;
         Some((TopicPartition::new(topic, parse_integer(partition)?), parse_integer(offset)?))
     };
+
     let mut offsets = Offsets::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
         let wrong =
@@ -174,6 +186,7 @@ fn parse_plan(text: &str, partitions: &[TopicPartition]) -> Result<Offsets, Exce
         }
         offsets.insert(place, offset);
     }
+
     match partitions.iter().find(|place| !offsets.contains_key(place)) {
         Some(place) => Err(Exception::plain(format!("The file has no offset for {place}."))),
         None => Ok(offsets),

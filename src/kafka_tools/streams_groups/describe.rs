@@ -24,8 +24,8 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
     let with_topology = given.has("topology");
     let mut code = 0;
     for name in STREAMS.selected(cluster, given).await? {
-        let found = describe_group(cluster, &name, with_topology).await;
-        let (group, coordinator) = found.map_err(Exception::from)?;
+        let (group, coordinator) =
+            describe_group(cluster, &name, with_topology).await.map_err(Exception::from)?;
         if with_topology {
             if !topology::print(&group) {
                 code = 1;
@@ -33,19 +33,20 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
             continue;
         }
         if given.has("state") {
-            comment(&group);
+            print_state_note(&group);
             say(&state(&group, &coordinator, verbose));
             continue;
         }
+
         if group.members.is_empty() || group.group_state == "Dead" {
             continue;
         }
         if given.has("members") {
-            comment(&group);
+            print_state_note(&group);
             say(&members(&group, verbose));
         } else {
             let lags = lags(cluster, &group).await?;
-            comment(&group);
+            print_state_note(&group);
             say(&offsets(&group.group_id, &lags, verbose));
         }
     }
@@ -63,12 +64,12 @@ pub(crate) async fn describe_group(
         include_topology_description: with_topology,
         ..Default::default()
     };
-    let found = only_group(ask_group(cluster, name, &request).await?.groups)?;
-    Ok((found, cluster.coordinator(CoordinatorKind::Group, name).await?))
+    let group = only_group(ask_group(cluster, name, &request).await?.groups)?;
+    Ok((group, cluster.coordinator(CoordinatorKind::Group, name).await?))
 }
 
 /// Prints a note about a group without members.
-fn comment(group: &DescribedGroup) {
+fn print_state_note(group: &DescribedGroup) {
     let name = &group.group_id;
     match group.group_state.as_str() {
         "Dead" => print_error(&format!("Streams group '{name}' does not exist.")),
@@ -81,17 +82,17 @@ fn offsets(group: &str, lags: &BTreeMap<TopicPartition, Lag>, verbose: bool) -> 
     let mut places: Vec<_> = lags.keys().cloned().collect();
     sort_as_hash_map(&mut places);
     let rows: Vec<_> = places.iter().filter_map(|place| lags.get_key_value(place)).collect();
-    Table::of(&rows)
+    Table::new(&rows)
         .fit("GROUP", |_| group)
         .fit("TOPIC", |(place, _)| &place.topic)
         .fixed("PARTITION", 10, |(place, _)| place.partition)
         .when(verbose, |table| {
             table
-                .fixed("CURRENT-OFFSET", 15, |(_, it)| or_dash(it.current))
-                .fixed("LEADER-EPOCH", 15, |(_, it)| or_dash(it.epoch))
-                .fixed("LOG-END-OFFSET", 15, |(_, it)| it.end)
+                .fixed("CURRENT-OFFSET", 15, |(_, lag)| or_dash(lag.current))
+                .fixed("LEADER-EPOCH", 15, |(_, lag)| or_dash(lag.epoch))
+                .fixed("LOG-END-OFFSET", 15, |(_, lag)| lag.end)
         })
-        .fixed("OFFSET-LAG", if verbose { 15 } else { 0 }, |(_, it)| it.lag)
+        .fixed("OFFSET-LAG", if verbose { 15 } else { 0 }, |(_, lag)| lag.lag)
         .tight()
         .text()
 }
@@ -101,8 +102,9 @@ fn tasks(name: &str, tasks: &[TaskIds]) -> String {
     if tasks.is_empty() {
         return String::new();
     }
-    let one = |task: &TaskIds| format!("{}:[{}]; ", task.subtopology_id, joined(&task.partitions));
-    format!("{name}: {}", tasks.iter().map(one).collect::<String>())
+    let format_task =
+        |task: &TaskIds| format!("{}:[{}]; ", task.subtopology_id, joined(&task.partitions));
+    format!("{name}: {}", tasks.iter().map(format_task).collect::<String>())
 }
 
 fn assigned(prefix: &str, assignment: &Assignment) -> String {
@@ -111,12 +113,13 @@ fn assigned(prefix: &str, assignment: &Assignment) -> String {
         ("STANDBY", &assignment.standby_tasks),
         ("WARMUP", &assignment.warmup_tasks),
     ];
-    parts.into_iter().map(|(name, all)| tasks(&format!("{prefix}{name}"), all)).collect()
+    parts.into_iter().map(|(name, task_ids)| tasks(&format!("{prefix}{name}"), task_ids)).collect()
 }
 
+/// Formats the table of a group's members and their tasks.
 fn members(group: &DescribedGroup, verbose: bool) -> String {
     let topology = group.topology.as_ref().map_or(0, |topology| topology.epoch);
-    Table::of(&group.members)
+    Table::new(&group.members)
         .fit("GROUP", |_| &group.group_id)
         .when(verbose, |table| {
             // Kafka prints no space after the second epoch column.
@@ -125,40 +128,40 @@ fn members(group: &DescribedGroup, verbose: bool) -> String {
                 .fixed("TOPOLOGY-EPOCH", 15, |_| topology)
                 .tight()
         })
-        .fit("MEMBER", |it| &it.member_id)
+        .fit("MEMBER", |member| &member.member_id)
         .when(verbose, |table| {
             table
                 .fixed(
                     "MEMBER-PROTOCOL",
                     15,
-                    |it| if it.is_classic { "classic" } else { "streams" },
+                    |member| if member.is_classic { "classic" } else { "streams" },
                 )
-                .fixed("MEMBER-EPOCH", 15, |it| it.member_epoch)
+                .fixed("MEMBER-EPOCH", 15, |member| member.member_epoch)
         })
-        .fit("PROCESS", |it| &it.process_id)
-        .fit("CLIENT-ID", |it| &it.client_id)
-        .last("ASSIGNMENTS", |it| {
+        .fit("PROCESS", |member| &member.process_id)
+        .fit("CLIENT-ID", |member| &member.client_id)
+        .last("ASSIGNMENTS", |member| {
             if verbose {
-                assigned("", &it.assignment) + &assigned("TARGET-", &it.target_assignment)
+                assigned("", &member.assignment) + &assigned("TARGET-", &member.target_assignment)
             } else {
-                assigned("", &it.assignment)
+                assigned("", &member.assignment)
             }
         })
 }
 
 fn state(group: &DescribedGroup, coordinator: &Node, verbose: bool) -> String {
     let Node { id, host, port } = coordinator;
-    Table::of(std::slice::from_ref(group))
-        .fit("GROUP", |it| &it.group_id)
+    Table::new(std::slice::from_ref(group))
+        .fit("GROUP", |group| &group.group_id)
         .at_least("COORDINATOR (ID)", 25, |_| format!("{host}:{port} ({id})"))
-        .fit("ASSIGNOR", |it| it.assignor_name.as_deref().unwrap_or_default())
-        .fixed("STATE", 25, |it| &it.group_state)
+        .fit("ASSIGNOR", |group| group.assignor_name.as_deref().unwrap_or_default())
+        .fixed("STATE", 25, |group| &group.group_state)
         .when(verbose, |table| {
-            table.fixed("GROUP-EPOCH", 15, |it| it.group_epoch).fixed(
+            table.fixed("GROUP-EPOCH", 15, |group| group.group_epoch).fixed(
                 "TARGET-ASSIGNMENT-EPOCH",
                 25,
-                |it| it.assignment_epoch,
+                |group| group.assignment_epoch,
             )
         })
-        .last("#MEMBERS", |it| it.members.len())
+        .last("#MEMBERS", |group| group.members.len())
 }

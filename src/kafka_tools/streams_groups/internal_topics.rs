@@ -14,17 +14,20 @@ const ENDINGS: [&str; 4] = [
 const JOINS: [&str; 2] =
     ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
 
-/// The internal topics of a group. A topic that is not named as Kafka Streams names them is reported and left out.
-pub(super) fn of_group(group: &DescribedGroup) -> Vec<String> {
+/// Returns the internal topics in a group's topology. A topic that is not named as Kafka Streams
+/// names such topics is reported and left out.
+pub(super) fn find_for_group(group: &DescribedGroup) -> Vec<String> {
     let topology = group.topology.as_ref();
     let parts: &[Subtopology] =
         topology.and_then(|topology| topology.subtopologies.as_deref()).unwrap_or_default();
     let sources: Vec<_> = parts.iter().flat_map(|part| &part.source_topics).collect();
-    let made = parts
+    let mut topics: Vec<_> = parts
         .iter()
-        .flat_map(|part| part.repartition_source_topics.iter().chain(&part.state_changelog_topics));
-    let mut topics: Vec<_> =
-        made.map(|topic| topic.name.clone()).filter(|topic| !sources.contains(&topic)).collect();
+        .flat_map(|part| part.repartition_source_topics.iter().chain(&part.state_changelog_topics))
+        .map(|topic| topic.name.clone())
+        .filter(|topic| !sources.contains(&topic))
+        .collect();
+
     let name = &group.group_id;
     topics.retain(|topic| {
         let is_internal = is_internal(name, topic);

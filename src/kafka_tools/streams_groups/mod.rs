@@ -29,13 +29,13 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(given) => given,
         Err(stop) => return tool::stopped(stop, &USAGE),
     };
-    let done = execute(&given, async |cluster| act(cluster, &given).await);
+    let done = execute(&given, async |cluster| run_action(cluster, &given).await);
     // Unlike Kafka's other tools for groups, this one fails whenever an error ends it.
     done.unwrap_or_else(|failure| failure.report("streams", &USAGE).max(1))
 }
 
 /// Runs the action of the command line and returns the exit code.
-async fn act(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
+async fn run_action(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
     if given.has("list") {
         STREAMS.list(cluster, given).await?;
     } else if given.has("describe") {
@@ -53,31 +53,36 @@ async fn act(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
 /// `--delete`: deletes groups and, with `--delete-all-internal-topics`, their internal Kafka Streams topics.
 async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let groups = STREAMS.selected(cluster, given).await?;
+
+    // Find the topics first: the group that names them is about to be deleted.
     let mut topics = Vec::new();
     if given.has("delete-all-internal-topics") {
         for group in &groups {
             // A group that cannot be described cannot be deleted either.
-            if let Ok((found, _)) = describe::describe_group(cluster, group, false).await {
-                topics.push((group.clone(), internal_topics::of_group(&found)));
+            if let Ok((described, _)) = describe::describe_group(cluster, group, false).await {
+                topics.push((group.clone(), internal_topics::find_for_group(&described)));
             }
         }
     }
+
     let missing = |group: &str| {
         let why = format!("Group '{group}' does not exist or is not a streams group.");
         Exception::plain(why)
     };
     let deletion = STREAMS.delete(cluster, groups, missing).await?;
+
     topics.retain(|(group, topics)| deletion.deleted.contains(group) && !topics.is_empty());
     let mut failed = BTreeMap::new();
     for (group, topics) in &topics {
         if let Err(error) = admin::topics::delete(cluster, topics.clone(), admin::TIMEOUT_MS).await
         {
-            topics.iter().for_each(|topic| {
+            for topic in topics {
                 say(&format!("Failed to delete internal topic: {topic}\n"));
-            });
+            }
             failed.insert(group, Exception::from(error));
         }
     }
+
     deletion.print();
     let groups: Vec<_> = topics.iter().map(|(group, _)| group.as_str()).collect();
     if !failed.is_empty() {
@@ -88,8 +93,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
             "Deletion of associated internal topics of the streams groups ('{groups}') was successful.\n"
         ));
     }
-    for (group, thrown) in failed {
-        let why = thrown;
+    for (group, why) in failed {
         vltava_tools::output::note_soft_failure();
         say(&format!(
             "* Internal topics of the streams group '{group}' could not be deleted due to: {why}\n"

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::describe::describe_group;
 use super::{STREAMS, internal_topics};
 use crate::columns::Table;
-use crate::consumer_groups::delete::delete_offsets_of;
+use crate::consumer_groups::delete::delete_group_offsets;
 use crate::consumer_groups::options::check_scenario;
 use crate::consumer_groups::reset::{Offsets, exported, in_order, plan, within_range};
 use crate::consumer_groups::scope::{begin_offsets, end_offsets, existing_partitions, partitions};
@@ -22,9 +22,12 @@ use vltava_tools::say;
 /// The offsets and the lag of a group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lag {
+    /// The committed offset, if there is one.
     pub(super) current: Option<Offset>,
+    /// The leader epoch of the committed offset, if it is known.
     pub(super) epoch: Option<i64>,
     pub(super) end: Offset,
+    /// The distance to `end` from the committed offset, or without one from the log's start.
     pub(super) lag: i64,
 }
 
@@ -46,56 +49,63 @@ pub(super) async fn lags(
             let why = format!("Subtopology {id} not found in group description!");
             return Err(Failure::Usage(why));
         };
-        let made = part.repartition_source_topics.iter().map(|topic| &topic.name);
-        for topic in part.source_topics.iter().chain(made) {
-            let partitions = task.partitions.iter();
-            places
-                .extend(partitions.map(|partition| TopicPartition::new(topic.clone(), *partition)));
+        let repartitions = part.repartition_source_topics.iter().map(|topic| &topic.name);
+        for topic in part.source_topics.iter().chain(repartitions) {
+            places.extend(
+                task.partitions
+                    .iter()
+                    .map(|partition| TopicPartition::new(topic.clone(), *partition)),
+            );
         }
     }
+
     let places: Vec<_> = places.into_iter().collect();
     let begins = begin_offsets(cluster, &places).await?;
     let ends = end_offsets(cluster, &places).await?;
     let committed = committed(cluster, &group.group_id, Some(&places)).await?;
+
     let lag = |place: TopicPartition| {
-        let known = committed.get(&place);
+        let commit = committed.get(&place);
         let end = ends.get(&place).copied().unwrap_or(0);
-        let current = known.map(|known| known.offset);
+        let current = commit.map(|commit| commit.offset);
         let begin = current.or_else(|| begins.get(&place).copied()).unwrap_or(0);
-        let epoch = known.map(|known| i64::from(known.leader_epoch)).filter(|epoch| *epoch >= 0);
+        let epoch = commit.map(|commit| i64::from(commit.leader_epoch)).filter(|epoch| *epoch >= 0);
         (place, Lag { current, epoch, end, lag: end.saturating_sub(begin) })
     };
     Ok(places.into_iter().map(lag).collect_map())
 }
 
 /// The committed offsets of a group in the input topics of its topology.
-async fn inputs(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
-    let (found, _) = describe_group(cluster, group, false).await?;
+async fn input_offsets(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
+    let (described, _) = describe_group(cluster, group, false).await?;
     let sources: BTreeSet<_> =
-        subtopologies(&found).iter().flat_map(|part| &part.source_topics).collect();
-    let mut offsets = offsets_of(cluster, group).await?;
+        subtopologies(&described).iter().flat_map(|part| &part.source_topics).collect();
+    let mut offsets = committed_offsets(cluster, group).await?;
     offsets.retain(|place, _| sources.contains(&place.topic));
     Ok(offsets)
 }
 
-async fn offsets_of(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
+async fn committed_offsets(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
     let committed = committed(cluster, group, None).await?;
-    Ok(committed.into_iter().map(|(place, known)| (place, known.offset)).collect_map())
+    Ok(committed.into_iter().map(|(place, commit)| (place, commit.offset)).collect_map())
 }
 
+/// Plans new offsets for the selected groups and prints them. With `--execute` they are committed,
+/// and internal topics are deleted. A group that has members gets an error and an empty plan.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     // Invalid numbers are reported first, whatever the state of the groups.
     given.number::<Offset>("to-offset")?;
     given.number::<i64>("shift-by")?;
+
     let groups = STREAMS.selected(cluster, given).await?;
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for group in &groups {
-        let found = match describe_group(cluster, group, false).await {
-            Ok((found, _)) => Some(found),
+        let described = match describe_group(cluster, group, false).await {
+            Ok((described, _)) => Some(described),
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
             Err(error) => return Err(Exception::from(error).into()),
         };
-        let state = found.as_ref().map_or("Dead", |found| found.group_state.as_str());
+        let state = described.as_ref().map_or("Dead", |described| described.group_state.as_str());
         if !["Empty", "Dead"].contains(&state) {
             print_error(&format!(
                 "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
@@ -103,15 +113,17 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             planned.insert(group.clone(), Offsets::new());
             continue;
         }
+
         let offsets = new_offsets(cluster, given, group, &groups).await?;
         if given.has("execute") {
             if !offsets.is_empty() {
                 commit(cluster, group, &Committer::default(), &offsets).await?;
             }
-            delete_internal_topics(cluster, given, group, found.as_ref()).await;
+            delete_internal_topics(cluster, given, group, described.as_ref()).await;
         }
         planned.insert(group.clone(), offsets);
     }
+
     say(&if given.has("export") {
         exported(&planned, given.values("group").len() != 1)
     } else {
@@ -128,12 +140,12 @@ async fn new_offsets(
     groups: &[String],
 ) -> Result<Offsets, Failure> {
     let partitions = if given.has("all-input-topics") {
-        let inputs = inputs(cluster, group).await.map_err(Exception::from)?;
-        inputs.into_keys().collect()
+        let input_offsets = input_offsets(cluster, group).await.map_err(Exception::from)?;
+        input_offsets.into_keys().collect()
     } else if given.has("input-topic") {
         let partitions = existing_partitions(cluster, &given.values("input-topic")).await?;
-        let known = offsets_of(cluster, group).await?;
-        if partitions.iter().all(|place| known.contains_key(place)) {
+        let committed = committed_offsets(cluster, group).await?;
+        if partitions.iter().all(|place| committed.contains_key(place)) {
             partitions
         } else {
             print_error(&format!("The group '{group}' does not read all of these topics."));
@@ -146,6 +158,7 @@ async fn new_offsets(
             "A reset needs --input-topic or --all-input-topics.".to_owned(),
         ));
     };
+
     if let Err(Stop::Usage(why)) = check_scenario(given) {
         return Err(Failure::Usage(why));
     }
@@ -156,8 +169,9 @@ async fn new_offsets(
         };
         return within_range(cluster, wanted).await;
     }
+
     let current = if given.has("to-current") || given.has("shift-by") {
-        offsets_of(cluster, group).await?
+        committed_offsets(cluster, group).await?
     } else {
         Offsets::new()
     };
@@ -169,11 +183,13 @@ async fn delete_internal_topics(
     cluster: &mut Cluster,
     given: &Given,
     group: &str,
-    found: Option<&DescribedGroup>,
+    described: Option<&DescribedGroup>,
 ) {
-    let topics = match found.filter(|_| given.has("delete-all-internal-topics")) {
-        Some(found) => internal_topics::of_group(found),
-        None => given.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
+    let topics = match described {
+        Some(described) if given.has("delete-all-internal-topics") => {
+            internal_topics::find_for_group(described)
+        }
+        _ => given.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
     };
     if topics.is_empty() {
         return;
@@ -195,9 +211,9 @@ fn table(planned: &BTreeMap<String, Offsets>) -> String {
     }
     let rows: Vec<_> = planned
         .iter()
-        .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
+        .flat_map(|(group, offsets)| in_order(offsets).map(move |entry| (group, entry)))
         .collect();
-    let table = Table::of(&rows)
+    let table = Table::new(&rows)
         .fixed("GROUP", 30, |(group, _)| group)
         .fixed("TOPIC", 30, |(_, (place, _))| &place.topic)
         .fixed("PARTITION", 10, |(_, (place, _))| place.partition)
@@ -205,12 +221,13 @@ fn table(planned: &BTreeMap<String, Offsets>) -> String {
     format!("\n{}", table.tight().text())
 }
 
+/// Deletes the group's offsets in the named input topics, or in all of them.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     let named = if given.has("all-input-topics") {
-        let inputs = inputs(cluster, &group).await.map_err(Exception::from)?;
+        let input_offsets = input_offsets(cluster, &group).await.map_err(Exception::from)?;
         let mut topics: BTreeMap<String, Option<Vec<PartitionId>>> = BTreeMap::new();
-        for place in inputs.into_keys() {
+        for place in input_offsets.into_keys() {
             let partitions = topics.entry(place.topic).or_default();
             partitions.get_or_insert_default().push(place.partition);
         }
@@ -218,7 +235,7 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
     } else {
         partitions(cluster, &given.values("input-topic")).await?
     };
-    delete_offsets_of(cluster, group, named).await
+    delete_group_offsets(cluster, group, named).await
 }
 
 #[cfg(test)]

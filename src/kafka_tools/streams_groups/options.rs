@@ -12,6 +12,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     let given = usage.parse_some(args)?;
     check_available(&given)?;
     given.require(&["bootstrap-server"])?;
+
     let has = |name: &str| given.has(name);
     let has_input = has("input-topic") || has("all-input-topics");
     if has("describe") {
@@ -44,6 +45,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
         require_one(&given, "reset-offsets", &["all-groups", "group"])?;
         given.exclude_each_other(&SCENARIOS)?;
     }
+
     check_internal_topics(&given)?;
     if (has("dry-run") || has("execute")) && !has("reset-offsets") {
         return usage_error("Only Option [reset-offsets] accepts [execute] or [dry-run]");

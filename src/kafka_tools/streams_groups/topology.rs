@@ -35,6 +35,7 @@ pub(super) fn print(group: &DescribedGroup) -> bool {
     false
 }
 
+/// Formats a topology as `Topology::describe` of Kafka Streams does.
 fn text(topology: &TopologyDescription) -> String {
     let mut text = "Topologies:\n".to_owned();
     for part in &topology.subtopologies {
@@ -44,6 +45,7 @@ fn text(topology: &TopologyDescription) -> String {
         }
         text.push('\n');
     }
+
     for (number, store) in (topology.subtopologies.len()..).zip(&topology.global_stores) {
         text.push_str(&format!(
             "   Sub-topology: {number} for global store (will not generate tasks)\n"
@@ -57,8 +59,8 @@ fn text(topology: &TopologyDescription) -> String {
     text
 }
 
-/// The text for a node with its successors and, unless it is a source, its predecessors.
-fn node_text(node: &TopologyDescriptionNode, all: &[TopologyDescriptionNode]) -> String {
+/// Formats a node with its successors and its predecessors, which are looked up among `nodes`.
+fn node_text(node: &TopologyDescriptionNode, nodes: &[TopologyDescriptionNode]) -> String {
     let name = &node.name;
     let listed = |names: &[String]| {
         let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
@@ -66,8 +68,9 @@ fn node_text(node: &TopologyDescriptionNode, all: &[TopologyDescriptionNode]) ->
     };
     let or_none = |names: String| if names.is_empty() { "none".to_owned() } else { names };
     let next = or_none(listed(&node.successors));
-    let before = all.iter().filter(|other| other.successors.contains(name));
+    let before = nodes.iter().filter(|other| other.successors.contains(name));
     let before = or_none(listed(&before.map(|other| other.name.clone()).collect::<Vec<_>>()));
+
     match node.node_type {
         SOURCE => {
             format!("Source: {name} (topics: [{}])\n      --> {next}", listed(&node.source_topics))

@@ -31,6 +31,7 @@ pub(super) async fn create(cluster: &mut Cluster, options: &Options) -> Result<(
         )
         .into());
     }
+
     let exists = Some(ErrorCode::TopicAlreadyExists);
     match cluster.call(&admin::topics::create_request(vec![topic], TIMEOUT_MS)).await {
         Err(error) if error.code() == exists && options.given.has("if-not-exists") => return Ok(()),
@@ -40,6 +41,7 @@ pub(super) async fn create(cluster: &mut Cluster, options: &Options) -> Result<(
     Ok(())
 }
 
+/// Builds the topic to create from the options, and checks them.
 fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     let given = &options.given;
     let name = options.topic()?.unwrap_or_default().to_owned();
@@ -47,6 +49,7 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     let factor: Option<i32> = given.number("replication-factor")?;
     let assignment = assignment(options)?;
     let configs = topic_configs(&given.values("config"))?;
+
     if name.contains(['.', '_']) {
         say(COLLISIONS);
     }
@@ -56,6 +59,8 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     if partitions.is_some_and(|partitions| partitions < 1) {
         return Err(Exception::plain("The partitions must be greater than 0"));
     }
+
+    // −1 leaves the number to the broker's default.
     let factor = factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1);
     let mut topic = admin::topics::new(name, partitions.unwrap_or(-1), factor, configs);
     topic.assignments = admin::topics::assignments((0..).zip(assignment.unwrap_or_default()));
@@ -118,7 +123,9 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     let metadata = cluster.metadata(Some(&names), false).await?;
     let topics = metadata.topics.into_iter().map(|topic| {
         let existing = topic.partitions.len();
-        let added = assignment.as_ref().map(|all| all.iter().skip(existing).cloned().collect());
+        let added = assignment
+            .as_ref()
+            .map(|partitions| partitions.iter().skip(existing).cloned().collect());
         (topic.name.unwrap_or_default(), added)
     });
     Ok(admin::topics::add_partitions(cluster, topics, count, TIMEOUT_MS).await?)

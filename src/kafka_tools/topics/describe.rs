@@ -42,39 +42,44 @@ struct Partition {
     leader: NodeId,
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
-    /// The eligible leader replicas and the last known ones; none if the broker does not support them.
+    /// The eligible leader replicas and the last known ones; `None` if the broker does not report
+    /// them.
     elr: Option<Vec<NodeId>>,
     last_known_elr: Option<Vec<NodeId>>,
     /// The replicas that a reassignment is adding and removing.
     reassignment: Option<(Vec<NodeId>, Vec<NodeId>)>,
 }
 
+/// Prints the topic with `--topic-id`, or else the topics that match `--topic`.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let given = &options.given;
     let limit: Option<i32> = given.number("partition-size-limit-per-response")?;
     let id = given.value("topic-id")?.map(parse_id).transpose()?.filter(|id| !id.is_zero());
     let required = !given.has("if-exists");
-    let mut found = match id {
+
+    let mut described = match id {
         Some(id) => by_id(cluster, id, required).await?,
         None => {
             let names = topics(cluster, options).await?;
             by_name(cluster, &names, limit.unwrap_or(PARTITIONS_MAX)).await?
         }
     };
-    if !found.is_empty() {
-        add_configs(cluster, &mut found).await?;
-        add_reassignments(cluster, &mut found).await;
+    if !described.is_empty() {
+        add_configs(cluster, &mut described).await?;
+        add_reassignments(cluster, &mut described).await;
     }
+
     let alive: BTreeSet<NodeId> = cluster.nodes().map(|node| node.id).collect();
     if given.has("json") {
-        found.sort_by(|one, other| one.name.cmp(&other.name));
-        say_json(found.iter().filter_map(|topic| topic.json(options, &alive)));
+        described.sort_by(|left, right| left.name.cmp(&right.name));
+        say_json(described.iter().filter_map(|topic| topic.json(options, &alive)));
     } else {
-        say(&text(&found, options, &alive));
+        say(&text(&described, options, &alive));
     }
     Ok(())
 }
 
+/// Parses a topic id, which is 16 bytes in URL-safe base64.
 fn parse_id(text: &str) -> Result<Uuid, Exception> {
     if text.len() > 24 {
         let prefix = text.get(..24).unwrap_or_default();
@@ -82,6 +87,7 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
             "The text that begins with `{prefix}` is too long for a topic id"
         )));
     }
+
     // The messages of Java's base64 decoder, in the order of its checks.
     let letters = text.trim_end_matches('=');
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
@@ -100,12 +106,14 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
         }
         _ => {}
     }
+
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 3 / 4;
         Exception::plain(format!("A topic id is 16 bytes in base64, and `{text}` has {bytes}"))
     })
 }
 
+/// Describes the topic with this id. If there is none, the result is empty unless it is `required`.
 async fn by_id(cluster: &mut Cluster, id: Uuid, required: bool) -> Result<Vec<Topic>, Exception> {
     let wanted = MetadataRequestTopic { topic_id: id, name: None, ..Default::default() };
     let request = MetadataRequest {
@@ -145,6 +153,8 @@ fn from_metadata(topic: MetadataResponseTopic) -> Topic {
     Topic { name, id: topic.topic_id, partitions, configs: Vec::new() }
 }
 
+/// Describes the topics with these names, at most `limit` partitions per response. A broker
+/// without DescribeTopicPartitions is asked for metadata instead.
 async fn by_name(
     cluster: &mut Cluster,
     names: &[String],
@@ -154,33 +164,37 @@ async fn by_name(
         let answer = cluster.metadata(Some(names), false).await?;
         return Ok(answer.topics.into_iter().map(from_metadata).collect());
     }
-    let mut found: BTreeMap<String, Topic> = BTreeMap::new();
+
+    let mut topics: BTreeMap<String, Topic> = BTreeMap::new();
     for names in names.chunks(NAMES_MAX) {
-        describe_some(cluster, names, limit, &mut found).await?;
+        describe_in_pages(cluster, names, limit, &mut topics).await?;
     }
-    let mut found: Vec<_> = found.into_values().collect();
-    hash_order::sort_by_text(&mut found, names.len(), |topic| &topic.name);
-    Ok(found)
+    let mut topics: Vec<_> = topics.into_values().collect();
+    hash_order::sort_by_text(&mut topics, names.len(), |topic| &topic.name);
+    Ok(topics)
 }
 
-async fn describe_some(
+/// Adds the topics `names` to `topics`, following the cursor from one response to the next.
+async fn describe_in_pages(
     cluster: &mut Cluster,
     names: &[String],
     limit: i32,
-    found: &mut BTreeMap<String, Topic>,
+    topics: &mut BTreeMap<String, Topic>,
 ) -> Result<(), Exception> {
     let mut cursor: Option<Cursor> = None;
     loop {
         let after = cursor.as_ref().map(|cursor| cursor.topic_name.as_str());
-        let left = names.iter().filter(|name| after.is_none_or(|after| name.as_str() >= after));
+        let remaining =
+            names.iter().filter(|name| after.is_none_or(|after| name.as_str() >= after));
         let request = DescribeTopicPartitionsRequest {
-            topics: left
+            topics: remaining
                 .map(|name| TopicRequest { name: name.clone(), ..Default::default() })
                 .collect(),
             response_partition_limit: limit,
             cursor: cursor.take(),
             ..Default::default()
         };
+
         let answer = cluster.ask(&request).await?;
         for topic in answer.topics {
             let name = topic.name.unwrap_or_default();
@@ -189,13 +203,13 @@ async fn describe_some(
             }
             ClientError::check(topic.error_code, None)?;
             // The partitions of a large topic may continue in the next response.
-            let known = found.entry(name.clone()).or_insert_with(|| Topic {
+            let described = topics.entry(name.clone()).or_insert_with(|| Topic {
                 name,
                 id: topic.topic_id,
                 partitions: Vec::new(),
                 configs: Vec::new(),
             });
-            known.partitions.extend(topic.partitions.into_iter().map(|partition| Partition {
+            described.partitions.extend(topic.partitions.into_iter().map(|partition| Partition {
                 index: partition.partition_index,
                 leader: partition.leader_id,
                 replicas: partition.replica_nodes,
@@ -205,6 +219,7 @@ async fn describe_some(
                 reassignment: None,
             }));
         }
+
         match answer.next_cursor {
             Some(next) => cursor = Some(next),
             None => return Ok(()),
@@ -212,9 +227,12 @@ async fn describe_some(
     }
 }
 
+/// Fetches the settings of `topics`, and stores them in the order of Java's hash map.
 async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), Exception> {
-    let request = settings::describe_request(TOPIC, topics.iter().map(|it| &it.name), Scope::All);
-    let mut topics = BTreeMap::from_iter(topics.iter_mut().map(|it| (it.name.clone(), it)));
+    let request =
+        settings::describe_request(TOPIC, topics.iter().map(|topic| &topic.name), Scope::All);
+    let mut topics =
+        BTreeMap::from_iter(topics.iter_mut().map(|topic| (topic.name.clone(), topic)));
     for result in cluster.call(&request).await?.results {
         let Some(topic) = topics.get_mut(&result.resource_name) else { continue };
         let configs = result.configs.into_iter().map(|config| {
@@ -230,17 +248,21 @@ async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), 
 
 /// Adds the reassignments in progress. A node that refuses the request is taken to have none.
 async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
-    let mut topics = BTreeMap::from_iter(topics.iter_mut().map(|it| (it.name.clone(), it)));
+    let mut topics =
+        BTreeMap::from_iter(topics.iter_mut().map(|topic| (topic.name.clone(), topic)));
     for (place, moving) in partitions::reassignments(cluster, TIMEOUT_MS).await.unwrap_or_default()
     {
         let topic = topics.get_mut(&place.topic);
-        let mut all = topic.into_iter().flat_map(|topic| &mut topic.partitions);
-        if let Some(partition) = all.find(|partition| partition.index == place.partition) {
+        let mut candidates = topic.into_iter().flat_map(|topic| &mut topic.partitions);
+        if let Some(partition) = candidates.find(|partition| partition.index == place.partition) {
             partition.reassignment = Some((moving.adding, moving.removing));
         }
     }
 }
 
+/// Formats a summary line for each topic and a line for each partition. With a filter, only the
+/// partitions that it selects are printed; with `--topics-with-overrides`, only the summaries.
+/// `alive` are the live brokers.
 fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String {
     let given = &options.given;
     let reports: Vec<_> = REPORTS.into_iter().filter(|report| given.has(report)).collect();
@@ -254,7 +276,7 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
             .map(|(name, value, _)| format!("{name}={value}"))
             .collect();
         if reports.is_empty() && (!overridden_only || !overrides.is_empty()) {
-            let replicas = topic.partitions.first().map_or(0, |first| first.replicas_now());
+            let replicas = topic.partitions.first().map_or(0, |first| first.replication_factor());
             text.push_str(&format!(
                 "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {replicas}\tConfigs: {}\n",
                 topic.name,
@@ -263,6 +285,7 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
                 overrides.join(","),
             ));
         }
+
         if overridden_only {
             continue;
         }
@@ -277,11 +300,14 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
 }
 
 impl Topic {
-    /// The topic with the partitions that the filters select; none if they leave nothing.
+    /// Returns the topic as JSON, with the partitions that the filters select. Returns `None` if
+    /// the filters leave nothing.
     fn json(&self, options: &Options, alive: &BTreeSet<NodeId>) -> Option<Value> {
-        let reports: Vec<_> = REPORTS.into_iter().filter(|one| options.given.has(one)).collect();
+        let reports: Vec<_> =
+            REPORTS.into_iter().filter(|report| options.given.has(report)).collect();
         let is_wanted = |partition: &&Partition| {
-            reports.is_empty() || reports.iter().any(|one| self.reports(partition, one, alive))
+            reports.is_empty()
+                || reports.iter().any(|report| self.reports(partition, report, alive))
         };
         let partitions: Vec<_> =
             self.partitions.iter().filter(is_wanted).map(Partition::json).collect();
@@ -290,18 +316,21 @@ impl Topic {
             overrides.map(|(name, value, _)| (name.clone(), json!(value))).collect();
         configs.sort_keys();
         let lacks_overrides = configs.is_empty() && options.given.has("topics-with-overrides");
-        (!partitions.is_empty() && !lacks_overrides).then(|| {
-            json!({
-                "name": self.name,
-                "id": self.id.to_string(),
-                "partition_count": self.partitions.len(),
-                "replication_factor": self.partitions.first().map(Partition::replicas_now),
-                "configs": configs,
-                "partitions": partitions,
-            })
-        })
+        if partitions.is_empty() || lacks_overrides {
+            return None;
+        }
+
+        Some(json!({
+            "name": self.name,
+            "id": self.id.to_string(),
+            "partition_count": self.partitions.len(),
+            "replication_factor": self.partitions.first().map(Partition::replication_factor),
+            "configs": configs,
+            "partitions": partitions,
+        }))
     }
 
+    /// Whether the filter option `report` selects `partition`.
     fn reports(&self, partition: &Partition, report: &str, alive: &BTreeSet<NodeId>) -> bool {
         let min_isr = self
             .configs
@@ -310,7 +339,7 @@ impl Topic {
             .and_then(|(_, value, _)| value.parse::<usize>().ok())
             .unwrap_or(1);
         match report {
-            "under-replicated-partitions" => partition.isr.len() < partition.replicas_now(),
+            "under-replicated-partitions" => partition.isr.len() < partition.replication_factor(),
             "unavailable-partitions" => !alive.contains(&partition.leader),
             "under-min-isr-partitions" => partition.isr.len() < min_isr,
             _ => partition.isr.len() == min_isr,
@@ -334,7 +363,7 @@ impl Partition {
     }
 
     /// The number of replicas without those that a reassignment is adding.
-    fn replicas_now(&self) -> usize {
+    fn replication_factor(&self) -> usize {
         let adding = self.reassignment.as_ref().map_or(0, |(adding, _)| adding.len());
         self.replicas.len().saturating_sub(adding)
     }
@@ -384,7 +413,7 @@ mod tests {
             "\tTopic: t\tPartition: 0\tLeader: none\tReplicas: 1,2,3\tIsr: 2\tElr: 3\tLastKnownElr: N/A\n"
         );
         partition.reassignment = Some((vec![3], vec![1]));
-        assert_eq!(partition.replicas_now(), 2);
+        assert_eq!(partition.replication_factor(), 2);
         assert!(partition.line("t").contains("\tAdding Replicas: 3\tRemoving Replicas: 1\t"));
     }
 

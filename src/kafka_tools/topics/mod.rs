@@ -25,7 +25,7 @@ const USAGE: Usage = Usage::new(&TOPICS);
 pub(crate) fn run(args: &[String]) -> i32 {
     let outcome = options::parse(&USAGE, args).and_then(|options| {
         let mut cluster = tool::admin_cluster(&options.given, "bootstrap-server")?;
-        Ok(tool::run(act(&mut cluster, &options)).inspect_err(|thrown| {
+        Ok(tool::run(run_action(&mut cluster, &options)).inspect_err(|thrown| {
             if !options.given.has("json") {
                 say_to_scripts(&format!(
                     "Error while executing topic command : {}\n",
@@ -38,7 +38,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     tool::outcome(outcome, &USAGE)
 }
 
-async fn act(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+async fn run_action(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     match options.action {
         Action::Create => change::create(cluster, options).await,
         Action::Alter => change::alter(cluster, options).await,
@@ -59,9 +59,8 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Exception>
         }));
         return Ok(());
     }
-    let mut names = topics(cluster, options).await?;
-    names.iter_mut().for_each(|name| name.push('\n'));
-    say(&names.concat());
+    let names = topics(cluster, options).await?;
+    say(&names.into_iter().map(|name| name + "\n").collect::<String>());
     Ok(())
 }
 
@@ -70,6 +69,8 @@ async fn topics(cluster: &mut Cluster, options: &Options) -> Result<Vec<String>,
     Ok(matching(cluster, options).await?.into_iter().filter_map(|topic| topic.name).collect())
 }
 
+/// Returns the metadata of the topics that match the options, sorted by name. Except for `--list`
+/// and with `--if-exists`, it is an error if `--topic` matches nothing.
 async fn matching(
     cluster: &mut Cluster,
     options: &Options,
@@ -78,51 +79,55 @@ async fn matching(
     let list = options.topic()?.map(IncludeList::new).transpose()?;
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
-    let mut found = Vec::new();
-    let mut names = Vec::new();
+
+    let mut matched = Vec::new();
+    let mut all_names = Vec::new();
     for topic in answer.topics {
         let Some(name) = topic.name.clone() else { continue };
         let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(&name))?;
         if is_listed && !(exclude_internal && is_internal_topic(&name)) {
-            found.push(topic);
+            matched.push(topic);
         }
-        names.push(name);
+        all_names.push(name);
     }
     if matches!(options.action, Action::Alter | Action::Delete) {
-        spare_lookalikes(&mut found, options)?;
+        spare_lookalikes(&mut matched, options)?;
     }
+
     let is_required = options.action != Action::List && !options.given.has("if-exists");
     if let Some(asked) = options.topic()?
         && is_required
-        && found.is_empty()
+        && matched.is_empty()
     {
-        let meant = did_you_mean(asked, names.iter().map(String::as_str));
+        let meant = did_you_mean(asked, all_names.iter().map(String::as_str));
         let next =
             if meant.is_empty() { " 'vltava topics --list' shows the topics." } else { &meant };
         return Err(Exception::plain(format!("Topic '{asked}' does not exist as expected.{next}")));
     }
-    found.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(found)
+    matched.sort_by(|left, right| left.name.cmp(&right.name));
+    Ok(matched)
 }
 
-/// Leaves out the topics that match only because a dot in a plain name stands for any character, and says so.
+/// Removes from `matched` the topics that match only because a dot in a plain name stands for any
+/// character, and warns about them.
 fn spare_lookalikes(
-    found: &mut Vec<MetadataResponseTopic>,
+    matched: &mut Vec<MetadataResponseTopic>,
     options: &Options,
 ) -> Result<(), Exception> {
     let Some(asked) = options.topic()? else { return Ok(()) };
     let list = IncludeList::of_names(asked)?;
     let mut spared = BTreeSet::new();
-    for name in found.iter().filter_map(|topic| topic.name.as_ref()) {
+    for name in matched.iter().filter_map(|topic| topic.name.as_ref()) {
         if !list.includes(name)? {
             spared.insert(name.clone());
         }
     }
+
     // If no topic has the name itself, a script for Kafka means the pattern. Nothing is deleted on that guess.
     let is_pattern =
-        options.action == Action::Alter && convention::is_kafkas() && spared.len() == found.len();
+        options.action == Action::Alter && convention::is_kafkas() && spared.len() == matched.len();
     if !spared.is_empty() && !is_pattern {
-        found.retain(|topic| !topic.name.as_ref().is_some_and(|name| spared.contains(name)));
+        matched.retain(|topic| !topic.name.as_ref().is_some_and(|name| spared.contains(name)));
         warn(&format!(
             "A dot in a plain name matches only a dot, so these topics stay as they are: {}. --topic '({asked})' \
              matches them too.",

@@ -58,6 +58,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     Ok(options)
 }
 
+/// Checks that the action has the options it needs.
 fn check_required(options: &Options) -> Result<(), Stop> {
     let given = &options.given;
     if options.action == Action::Describe && given.has("if-exists") {
@@ -72,9 +73,11 @@ fn check_required(options: &Options) -> Result<(), Stop> {
             super::say("--topic is ignored, unless --topic-id is all zeros\n");
         }
     }
+
     if !matches!(options.action, Action::List | Action::Describe) {
         given.require(&["topic"])?;
     }
+
     if options.action == Action::Alter {
         if given.has("replication-factor") {
             let how = "'vltava rebalance --topic NAME --replication-factor N --execute'";
@@ -91,28 +94,30 @@ fn check_required(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Refuses options that do not go with the action or with each other.
 fn check_combinations(given: &Given) -> Result<(), Stop> {
     let topic_level = ["alter", "create", "describe", "list", "delete"];
-    let not = |allowed: &[&str]| -> Vec<&str> {
+    let actions_except = |allowed: &[&str]| -> Vec<&str> {
         topic_level.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
-    given.exclude("config", &not(&["alter", "create"]))?;
+
+    given.exclude("config", &actions_except(&["alter", "create"]))?;
     given.exclude("delete-config", &["create", "alter", "describe", "list", "delete"])?;
-    given.exclude("partitions", &not(&["alter", "create"]))?;
-    given.exclude("replication-factor", &not(&["create"]))?;
-    given.exclude("replica-assignment", &not(&["alter", "create"]))?;
+    given.exclude("partitions", &actions_except(&["alter", "create"]))?;
+    given.exclude("replication-factor", &actions_except(&["create"]))?;
+    given.exclude("replica-assignment", &actions_except(&["alter", "create"]))?;
     if given.has("create") {
         given.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
     for report in REPORTS {
         given.exclude(report, &["topics-with-overrides"])?;
-        given.exclude(report, &not(&["describe"]))?;
+        given.exclude(report, &actions_except(&["describe"]))?;
     }
-    given.exclude("topics-with-overrides", &not(&["describe"]))?;
-    given.exclude("if-exists", &not(&["alter", "delete", "describe"]))?;
-    given.exclude("if-not-exists", &not(&["create"]))?;
-    given.exclude("json", &not(&["list", "describe"]))?;
-    given.exclude("exclude-internal", &not(&["list", "describe"]))
+    given.exclude("topics-with-overrides", &actions_except(&["describe"]))?;
+    given.exclude("if-exists", &actions_except(&["alter", "delete", "describe"]))?;
+    given.exclude("if-not-exists", &actions_except(&["create"]))?;
+    given.exclude("json", &actions_except(&["list", "describe"]))?;
+    given.exclude("exclude-internal", &actions_except(&["list", "describe"]))
 }
 
 #[cfg(test)]

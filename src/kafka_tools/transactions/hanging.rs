@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Numbers, description, failed, list_transactions, producers};
+use super::{Numbers, describe_transaction, failed, list_transactions, producers};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
@@ -22,6 +22,8 @@ const TIMEOUT_MINUTES: i32 = 15;
 /// An open transaction in one partition.
 type Open = (TopicPartition, ProducerState);
 
+/// Prints the hanging transactions of a topic, a partition or a broker: those that have been open
+/// for too long, and that their coordinator does not know in that partition.
 pub(super) async fn find(
     cluster: &mut Cluster,
     parsed: &Parsed,
@@ -36,24 +38,34 @@ pub(super) async fn find(
     if topic.is_none() && numbers.partition.is_some() {
         return Err(Exception::plain("--partition needs --topic"));
     }
+
     let partitions = match (topic, numbers.partition) {
         (Some(topic), Some(partition)) => vec![TopicPartition::new(topic, partition)],
         _ => partitions_of(cluster, topic, numbers.broker_id).await?,
     };
+
     let minutes = numbers.max_transaction_timeout.unwrap_or(TIMEOUT_MINUTES);
-    let old = old_ones(cluster, &partitions, numbers.broker_id, i64::from(minutes) * MINUTE_MS);
-    let open = old.await.map_err(|error| {
-        let on =
-            numbers.broker_id.map_or("Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
-        let count = partitions.len();
-        failed(format!("Broker {on} has not described the producers of {count} partitions"), error)
-    })?;
+    let timeout_ms = i64::from(minutes) * MINUTE_MS;
+    let open = find_old_transactions(cluster, &partitions, numbers.broker_id, timeout_ms)
+        .await
+        .map_err(|error| {
+            let on = numbers
+                .broker_id
+                .map_or("Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
+            let count = partitions.len();
+            failed(
+                format!("Broker {on} has not described the producers of {count} partitions"),
+                error,
+            )
+        })?;
+
     let hanging = if open.is_empty() { open } else { hanging(cluster, open).await? };
     print(&hanging);
     Ok(())
 }
 
-/// The partitions with a replica on the broker, of one topic or of all.
+/// Lists the partitions of `topic` or of all topics. With `broker_id`, only partitions with a
+/// replica on that broker count.
 async fn partitions_of(
     cluster: &mut Cluster,
     topic: Option<&str>,
@@ -66,23 +78,26 @@ async fn partitions_of(
     };
     let answer =
         cluster.metadata(named.as_deref(), false).await.map_err(|error| failed(what, error))?;
+
     let mut partitions = Vec::new();
     for topic in answer.topics {
         let checked = ClientError::check(topic.error_code, None);
         checked.map_err(|error| failed("Failed to describe 1 topics", error))?;
         let name = topic.name.unwrap_or_default();
-        let here = topic
+        let on_broker = topic
             .partitions
             .iter()
             .filter(|partition| broker_id.is_none_or(|id| partition.replica_nodes.contains(&id)));
         partitions.extend(
-            here.map(|partition| TopicPartition::new(name.clone(), partition.partition_index)),
+            on_broker.map(|partition| TopicPartition::new(name.clone(), partition.partition_index)),
         );
     }
     Ok(partitions)
 }
 
-async fn old_ones(
+/// Returns the open transactions in `partitions` that were last written to more than `timeout_ms`
+/// ago.
+async fn find_old_transactions(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
     broker_id: Option<NodeId>,
@@ -91,16 +106,17 @@ async fn old_ones(
     let mut old = Vec::new();
     for partition in partitions {
         let now = Clock::System.now();
-        let found = producers(cluster, partition, broker_id).await?;
+        let states = producers(cluster, partition, broker_id).await?;
         let is_old = |state: &ProducerState| {
             state.current_txn_start_offset >= 0 && now - state.last_timestamp > timeout_ms
         };
-        old.extend(found.into_iter().filter(is_old).map(|state| (partition.clone(), state)));
+        old.extend(states.into_iter().filter(is_old).map(|state| (partition.clone(), state)));
     }
     Ok(old)
 }
 
-/// The transactions that are unknown to their coordinator, or whose partition is not part of the known transaction.
+/// Keeps the transactions of `open` that their coordinator does not know, or knows without that
+/// partition.
 async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Exception> {
     let ids: BTreeSet<i64> = open.iter().map(|(_, state)| state.producer_id).collect();
     let request = ListTransactionsRequest {
@@ -110,16 +126,23 @@ async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Ex
     let listed = list_transactions(cluster, &request).await.map_err(|error| {
         failed(format!("Failed to list transactions for {} producers", ids.len()), error)
     })?;
-    let names: BTreeMap<i64, String> =
-        listed.into_iter().map(|(_, one)| (one.producer_id, one.transactional_id)).collect_map();
+    let names: BTreeMap<i64, String> = listed
+        .into_iter()
+        .map(|(_, state)| (state.producer_id, state.transactional_id))
+        .collect_map();
+
+    // The partitions in each producer's transaction, according to its coordinator.
     let mut expected: BTreeMap<i64, BTreeSet<TopicPartition>> = BTreeMap::new();
     for (producer_id, name) in &names {
-        match description(cluster, name).await {
+        match describe_transaction(cluster, name).await {
             Ok((_, state)) => {
-                let all = state.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|at| TopicPartition::new(topic.topic.clone(), *at))
+                let partitions = state.topics.iter().flat_map(|topic| {
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|index| TopicPartition::new(topic.topic.clone(), *index))
                 });
-                expected.insert(*producer_id, all.collect());
+                expected.insert(*producer_id, partitions.collect());
             }
             // The transactional id has expired since it was listed, so no coordinator will end its transaction.
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
@@ -129,10 +152,11 @@ async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Ex
             }
         }
     }
+
     let is_expected = |(partition, state): &Open| {
-        expected.get(&state.producer_id).is_some_and(|all| all.contains(partition))
+        expected.get(&state.producer_id).is_some_and(|partitions| partitions.contains(partition))
     };
-    Ok(open.into_iter().filter(|one| !is_expected(one)).collect())
+    Ok(open.into_iter().filter(|transaction| !is_expected(transaction)).collect())
 }
 
 fn print(hanging: &[Open]) {

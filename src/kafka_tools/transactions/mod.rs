@@ -43,7 +43,7 @@ struct Numbers {
 }
 
 impl Numbers {
-    fn of(parsed: &Parsed) -> Result<Self, Stop> {
+    fn parse(parsed: &Parsed) -> Result<Self, Stop> {
         Ok(Self {
             broker_id: TOOL.number(parsed, "broker-id")?,
             partition: TOOL.number(parsed, "partition")?,
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         say(&format!("{KAFKA_VERSION}\n"));
         return 0;
     }
-    match TOOL.parse(args).and_then(|parsed| Ok((Numbers::of(&parsed)?, parsed))) {
+    match TOOL.parse(args).and_then(|parsed| Ok((Numbers::parse(&parsed)?, parsed))) {
         Ok((numbers, parsed)) => match execute(&parsed, &numbers) {
             Ok(()) => 0,
             Err(thrown) => thrown.report(),
@@ -87,22 +87,23 @@ fn execute(parsed: &Parsed, numbers: &Numbers) -> Result<(), Exception> {
     })
 }
 
-/// Prints an error without its stack trace.
+/// Returns the error that says `what` failed and `why`, in the words of Kafka's tool.
 fn failed(what: impl Display, why: impl Display) -> Exception {
     Exception::plain(format!("{what}: {why}. Enable debug logging for additional detail."))
 }
 
-/// The transactions that match the filters, by their coordinators.
+/// Lists the transactions that match the filters of `request`, each with its coordinator.
 pub(crate) async fn list_transactions(
     cluster: &mut Cluster,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<(NodeId, list_transactions::TransactionState)>, ClientError> {
     let mut listed = Vec::new();
     for id in cluster.node_ids().await? {
-        let answer = cluster.ask_coordinators_of(id, request, |it| it.error_code).await?;
+        let answer =
+            cluster.ask_coordinators_of(id, request, |response| response.error_code).await?;
         match ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => {
-                listed.extend(answer.transaction_states.into_iter().map(|one| (id, one)))
+                listed.extend(answer.transaction_states.into_iter().map(|state| (id, state)))
             }
             code => return Err(list_failed(id, code)),
         }
@@ -124,9 +125,9 @@ async fn list(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Resu
     let listed = list_transactions(cluster, &request)
         .await
         .map_err(|error| failed("Failed to list transactions", error))?;
-    let row = |(id, one): (NodeId, list_transactions::TransactionState)| {
-        let producer = one.producer_id.to_string();
-        vec![one.transactional_id, id.to_string(), producer, one.transaction_state]
+    let row = |(id, state): (NodeId, list_transactions::TransactionState)| {
+        let producer = state.producer_id.to_string();
+        vec![state.transactional_id, id.to_string(), producer, state.transaction_state]
     };
     let rows: Vec<_> = listed.into_iter().map(row).collect();
     let headers = ["TransactionalId", "Coordinator", "ProducerId", "TransactionState"];
@@ -134,8 +135,9 @@ async fn list(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Resu
     Ok(())
 }
 
-/// Describes the transaction of one transactional id.
-pub(crate) async fn description(
+/// Returns the coordinator and the state of one transactional id. Retries while the coordinator is
+/// loading or moving.
+pub(crate) async fn describe_transaction(
     cluster: &mut Cluster,
     id: &str,
 ) -> Result<(NodeId, TransactionState), ClientError> {
@@ -150,6 +152,7 @@ pub(crate) async fn description(
         let Some(state) = answer.transaction_states.into_iter().next() else {
             return Err(ClientError::Protocol("the response lacks the transaction".to_owned()));
         };
+
         let what = format!("DescribeTransactions request for transactionalId `{id}` failed");
         let why = match ErrorCode::from_code(state.error_code) {
             Some(ErrorCode::None) => return Ok((node.id, state)),
@@ -166,16 +169,20 @@ pub(crate) async fn description(
     }
 }
 
+/// `describe`: prints the state of one transactional id.
 async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception> {
     let id = parsed.value("transactional-id").unwrap_or_default();
-    let (node, state) = description(cluster, id)
+    let (node, state) = describe_transaction(cluster, id)
         .await
         .map_err(|error| failed(format!("The transaction `{id}` could not be described"), error))?;
-    let since = Some(state.transaction_start_time_ms).filter(|since| *since >= 0);
+
+    let start_time_ms = state.transaction_start_time_ms;
+    let since = (start_time_ms >= 0).then_some(start_time_ms);
     let duration = since.map(|since| Clock::System.now() - since);
     let shown = |ms: Option<i64>| ms.map_or("None".to_owned(), |ms| ms.to_string());
     let mut partitions: Vec<String> = state.topics.iter().flat_map(names).collect();
     partitions.sort_unstable();
+
     let row = vec![
         node.to_string(),
         id.to_owned(),
@@ -214,7 +221,8 @@ fn partition_of(parsed: &Parsed, numbers: &Numbers) -> TopicPartition {
     TopicPartition::new(topic, numbers.partition.unwrap_or_default())
 }
 
-/// The producers of a partition, as its leader or the broker of `--broker-id` knows them.
+/// Fetches the producers of a partition from the broker `broker_id`, or else from the leader. Only
+/// requests to the leader are retried.
 pub(crate) async fn producers(
     cluster: &mut Cluster,
     partition: &TopicPartition,
@@ -234,18 +242,20 @@ pub(crate) async fn producers(
             Some(id) => Some(id),
             None => leader,
         };
+
         if let Some(node) = node {
             let answer = cluster.node(node).await?.ask(&request).await?;
-            let mut found = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-            let Some(found) = found.next() else {
+            let Some(result) = answer.topics.into_iter().flat_map(|topic| topic.partitions).next()
+            else {
                 return Err(ClientError::Protocol("the response lacks the partition".to_owned()));
             };
-            match ClientError::check(found.error_code, found.error_message) {
-                Ok(()) => return Ok(found.active_producers),
+            match ClientError::check(result.error_code, result.error_message) {
+                Ok(()) => return Ok(result.active_producers),
                 Err(error) if error.is_retriable() && broker_id.is_none() => {}
                 Err(error) => return Err(error),
             }
         }
+
         if !pause.again().await {
             let thrown = tool::call_timed_out(cluster);
             return Err(ClientError::Timeout(thrown.message));
@@ -253,25 +263,27 @@ pub(crate) async fn producers(
     }
 }
 
+/// `describe-producers`: prints the active producers of a partition.
 async fn describe_producers(
     cluster: &mut Cluster,
     parsed: &Parsed,
     numbers: &Numbers,
 ) -> Result<(), Exception> {
     let partition = partition_of(parsed, numbers);
-    let found = producers(cluster, &partition, numbers.broker_id).await.map_err(|error| {
+    let states = producers(cluster, &partition, numbers.broker_id).await.map_err(|error| {
         let on = numbers.broker_id.map_or("leader".to_owned(), |id| format!("broker {id}"));
         failed(format!("Failed to describe producers for partition {partition} on {on}"), error)
     })?;
+
     let row = |state: &ProducerState| {
-        let start = Some(state.current_txn_start_offset).filter(|start| *start >= 0);
+        let start = state.current_txn_start_offset;
         vec![
             state.producer_id.to_string(),
             state.producer_epoch.to_string(),
             state.coordinator_epoch.to_string(),
             state.last_sequence.to_string(),
             state.last_timestamp.to_string(),
-            start.map_or("None".to_owned(), |start| start.to_string()),
+            if start >= 0 { start.to_string() } else { "None".to_owned() },
         ]
     };
     let headers = [
@@ -282,21 +294,23 @@ async fn describe_producers(
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ];
-    say(&tool::table(&headers, &found.iter().map(row).collect::<Vec<_>>()));
+    say(&tool::table(&headers, &states.iter().map(row).collect::<Vec<_>>()));
     Ok(())
 }
 
-/// The marker that aborts the transaction given by the options.
+/// Builds the marker that aborts a transaction. The options identify the transaction either by its
+/// start offset, or by its producer and epochs.
 async fn marker(
     cluster: &mut Cluster,
     partition: &TopicPartition,
     numbers: &Numbers,
 ) -> Result<WritableTxnMarker, Exception> {
     if let Some(start) = numbers.start_offset {
-        let found = producers(cluster, partition, None).await.map_err(|error| {
+        let states = producers(cluster, partition, None).await.map_err(|error| {
             failed(format!("Failed to validate producer state for partition {partition}"), error)
         })?;
-        let Some(state) = found.iter().find(|state| state.current_txn_start_offset == start) else {
+        let Some(state) = states.iter().find(|state| state.current_txn_start_offset == start)
+        else {
             return Err(Exception::plain(format!(
                 "Could not find any open transactions of {partition} that begin at offset {start}"
             )));
@@ -304,6 +318,7 @@ async fn marker(
         let epoch = i16::try_from(state.producer_epoch).unwrap_or_default();
         return Ok(transactions::marker(state.producer_id, epoch, state.coordinator_epoch));
     }
+
     let Some(producer_id) = numbers.producer_id else {
         return Err(Exception::plain(
             "abort needs --start-offset, or all of --producer-id, --producer-epoch and --coordinator-epoch",
@@ -322,13 +337,13 @@ async fn abort(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Res
         "AbortTransactionSpec(topicPartition={partition}, producerId={}, producerEpoch={}, coordinatorEpoch={})",
         marker.producer_id, marker.producer_epoch, marker.coordinator_epoch
     );
-    write(cluster, &partition, &marker)
+    write_marker(cluster, &partition, &marker)
         .await
         .map_err(|error| failed(format!("Failed to abort transaction {spec}"), error))
 }
 
 /// Sends the marker to the leader of its partition.
-async fn write(
+async fn write_marker(
     cluster: &mut Cluster,
     partition: &TopicPartition,
     marker: &WritableTxnMarker,
@@ -351,6 +366,8 @@ async fn write(
     }
 }
 
+/// `force-terminate`: fences the producer of a transactional id by initialising a new producer
+/// with that id, which ends its transaction.
 async fn terminate(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception> {
     let id = parsed.value("transactionalId").unwrap_or_default();
     let request = InitProducerIdRequest {
@@ -360,10 +377,13 @@ async fn terminate(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Excepti
         producer_epoch: -1,
         ..Default::default()
     };
-    const KIND: CoordinatorKind = CoordinatorKind::Transaction;
-    let asked = cluster.ask_coordinator(KIND, id, &request, |answer| answer.error_code);
-    let what = || format!("Failed to force terminate transactionalId `{id}`");
-    asked.await.map(|_| ()).map_err(|error| failed(what(), error))
+    cluster
+        .ask_coordinator(CoordinatorKind::Transaction, id, &request, |answer| answer.error_code)
+        .await
+        .map_err(|error| {
+            failed(format!("Failed to force terminate transactionalId `{id}`"), error)
+        })?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -380,7 +400,7 @@ mod tests {
             parse("--bootstrap-server b:1 abort --topic t --partition 3 --start-offset -5")
                 .expect("it makes sense");
         assert_eq!((parsed.command, parsed.value("topic")), ("abort", Some("t")));
-        assert_eq!(Numbers::of(&parsed).expect("numbers").start_offset, Some(-5));
+        assert_eq!(Numbers::parse(&parsed).expect("numbers").start_offset, Some(-5));
         let Err(Stop::Wrong(wrong)) = parse("--bootstrap-server b:1") else { panic!("no command") };
         assert!(wrong.message.starts_with("The command is missing. Choose one of list, "));
         assert!(matches!(parse("list"), Err(Stop::Wrong(_))));

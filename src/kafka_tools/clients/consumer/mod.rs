@@ -1,4 +1,4 @@
-//! The consumer of the tools: that of [`vltava_client::consumer`], with Kafka's properties and Java's exceptions.
+//! The tools' consumer: [`vltava_client::consumer`] with Kafka's properties and Java's exceptions.
 
 pub(crate) mod settings;
 #[cfg(test)]
@@ -39,27 +39,29 @@ impl Consumer {
         Self { inner: consumer::Consumer::new(reading, cluster) }
     }
 
-    /// Waits until `end` for the next chunk of records; none on timeout or when the assignment has changed.
+    /// Waits until `end` for the next chunk of records. Returns `None` on timeout, or when the
+    /// assignment has changed.
     pub(crate) async fn poll(&mut self, end: Option<Instant>) -> Result<Option<Chunk>, Exception> {
-        self.inner.poll(end.map(Into::into)).await.map_err(|error| self.thrown(error))
+        self.inner.poll(end.map(Into::into)).await.map_err(|error| self.to_exception(error))
     }
 
     /// Does all that a poll does, except fetching.
     pub(crate) async fn maintain(&mut self) -> Result<(), Exception> {
-        self.inner.maintain().await.map(drop).map_err(|error| self.thrown(error))
+        self.inner.maintain().await.map(drop).map_err(|error| self.to_exception(error))
     }
 
     /// Whether the partition `place` is still assigned, so that its remaining fetched records may be consumed.
     pub(crate) async fn is_assigned(&mut self, place: &TopicPartition) -> Result<bool, Exception> {
-        self.inner.is_assigned(place).await.map_err(|error| self.thrown(error))
+        self.inner.is_assigned(place).await.map_err(|error| self.to_exception(error))
     }
 
     /// Commits the consumed offsets, with retries until the deadline.
     pub(crate) async fn commit(&mut self) -> Result<(), Exception> {
-        self.inner.commit().await.map_err(|error| self.thrown(error))
+        self.inner.commit().await.map_err(|error| self.to_exception(error))
     }
 
-    fn thrown(&self, error: ConsumerError) -> Exception {
+    /// Converts `error` to the exception that Kafka's consumer would throw.
+    fn to_exception(&self, error: ConsumerError) -> Exception {
         let message = error.to_string();
         let class = match error {
             ConsumerError::Client(error) => return error.into(),

@@ -40,7 +40,8 @@ impl Settings {
         self.config.cluster(self.config.connection("consumer-1"), self.config.default_api_timeout())
     }
 
-    /// The settings in `properties`, and the consumer's defaults for all others. A pattern is an include list.
+    /// Reads and checks the settings in `properties`. Missing settings get the consumer's defaults.
+    /// A pattern in `subject` is read as an include list.
     pub(crate) fn new(subject: Subject, properties: &Properties) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Consumer, properties)?;
         let reset = reset(config.auto_offset_reset().unwrap_or_default())?;
@@ -51,6 +52,7 @@ impl Settings {
             Subject::Include(list) => Subject::Include(IncludeList::expression(&list)),
             other => other,
         };
+
         let reading = consumer::Settings {
             group,
             instance: config.group_instance_id().map(str::to_owned),
@@ -78,7 +80,7 @@ impl Settings {
     }
 }
 
-/// The value of `auto.offset.reset`; none means that a missing offset is an error.
+/// Parses a value of `auto.offset.reset`. `None` means that a missing offset is an error.
 pub(crate) fn reset(text: &str) -> Result<Option<Reset>, Exception> {
     match text {
         "earliest" => return Ok(Some(Reset::Earliest)),
@@ -97,11 +99,11 @@ pub(crate) fn reset(text: &str) -> Result<Option<Reset>, Exception> {
 
 /// The protocol that `group.protocol` names. Settings of the other protocol must not be given.
 fn protocol(config: &ClientConfig) -> Result<Protocol, Exception> {
-    const OF_CLASSIC: [&str; 3] =
+    const CLASSIC_ONLY: [&str; 3] =
         ["partition.assignment.strategy", "heartbeat.interval.ms", "session.timeout.ms"];
     let name = config.group_protocol().unwrap_or_default().to_ascii_uppercase();
     let (protocol, unwanted): (_, &[&str]) = match name.as_str() {
-        "CONSUMER" => (Protocol::Consumer, &OF_CLASSIC),
+        "CONSUMER" => (Protocol::Consumer, &CLASSIC_ONLY),
         _ => (Protocol::Classic, &["group.remote.assignor"]),
     };
     match unwanted.iter().find(|unwanted| config.is_given(unwanted)) {
@@ -112,6 +114,7 @@ fn protocol(config: &ClientConfig) -> Result<Protocol, Exception> {
     }
 }
 
+/// Checks the group id, and the settings that depend on having a group.
 fn check_group(
     config: &ClientConfig,
     group: Option<&str>,
@@ -146,11 +149,11 @@ fn assignors(config: &ClientConfig) -> Result<Vec<Assignor>, Exception> {
     if !config.is_given(NAME) {
         return Ok(vec![Assignor::Range]);
     }
-    assignors_of(config.partition_assignment_strategy())
+    parse_assignors(config.partition_assignment_strategy())
 }
 
-/// The assignors of these classes, in order.
-fn assignors_of(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
+/// Returns the assignors that the Java `classes` stand for, in order.
+fn parse_assignors(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
     let mut assignors = Vec::new();
     for class in classes {
         match class.strip_prefix(PACKAGE) {
@@ -213,7 +216,7 @@ mod tests {
     fn assignors_are_named_by_their_classes() {
         let list = |names: &[&str]| {
             let classes = names.iter().map(|name| format!("{PACKAGE}{name}"));
-            assignors_of(&classes.collect::<Vec<_>>())
+            parse_assignors(&classes.collect::<Vec<_>>())
         };
         let all = ["RoundRobinAssignor", "CooperativeStickyAssignor", "RangeAssignor"];
         assert_eq!(
@@ -222,7 +225,7 @@ mod tests {
         );
         assert_eq!(list(&["StickyAssignor"]), Ok(vec![Assignor::Sticky]));
         assert!(list(&[]).is_err());
-        assert!(assignors_of(&["mine".to_owned()]).is_err());
+        assert!(parse_assignors(&["mine".to_owned()]).is_err());
     }
 
     #[test]

@@ -24,24 +24,24 @@ pub(crate) struct Acquired {
 }
 
 impl Acquired {
-    /// Calls `see` with each record, its batch header and its delivery count, until `see` breaks. Returns the offset
-    /// after the last record that `see` accepted.
+    /// Calls `visit` with each acquired record, its batch header and its delivery count, until
+    /// `visit` breaks. Returns the offset after the last record that `visit` accepted.
     pub(crate) fn records(
         &self,
-        mut see: impl FnMut(&BatchHeader, &Record<'_>, i16) -> ControlFlow<()>,
+        mut visit: impl FnMut(&BatchHeader, &Record<'_>, i16) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
         self.chunk.records(|header, record| match self.range_of(record.offset) {
-            Some(range) => see(header, record, range.delivery_count),
+            Some(range) => visit(header, record, range.delivery_count),
             None => ControlFlow::Continue(()),
         })
     }
 
     fn range_of(&self, offset: Offset) -> Option<&AcquiredRecords> {
-        let at = self.ranges.partition_point(|range| range.last_offset < offset);
-        self.ranges.get(at).filter(|range| range.first_offset <= offset)
+        let index = self.ranges.partition_point(|range| range.last_offset < offset);
+        self.ranges.get(index).filter(|range| range.first_offset <= offset)
     }
 
-    /// The acquired offsets that have no record.
+    /// Returns the first and the last offset of each run of acquired offsets that have no record.
     pub(super) fn gaps(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
         let filled = self.chunk.filled()?;
         let mut gaps = Vec::new();

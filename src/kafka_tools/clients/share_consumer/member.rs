@@ -54,12 +54,14 @@ impl Member {
         self.next_heartbeat
     }
 
-    /// Sends a heartbeat if one is due. A member that the group has removed joins again with the next.
+    /// Sends a heartbeat if one is due. If the group has removed the member, the following
+    /// heartbeat joins again.
     pub(super) async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if Instant::now() < self.next_heartbeat {
             return Ok(());
         }
         let Err(error) = self.send_heartbeat(cluster).await else { return Ok(()) };
+
         if is_fenced(&error) {
             self.epoch = JOINING;
             self.may_be_known = false;
@@ -73,8 +75,8 @@ impl Member {
         Ok(())
     }
 
-    /// Sends the next heartbeat at once.
-    pub(super) fn hurry(&mut self) {
+    /// Makes the next heartbeat due at once.
+    pub(super) fn heartbeat_soon(&mut self) {
         self.next_heartbeat = Instant::now();
     }
 
@@ -97,33 +99,39 @@ impl Member {
         self.may_be_known = true;
         let answer = connection.send(&self.request(), version).await?;
         ClientError::check(answer.error_code, answer.error_message.clone())?;
-        self.learn(answer);
+        self.apply_response(answer);
         Ok(())
     }
 
     fn request(&self) -> ShareGroupHeartbeatRequest {
-        let tells = self.epoch == JOINING || !self.is_reported;
+        let reports_topic = self.epoch == JOINING || !self.is_reported;
         ShareGroupHeartbeatRequest {
             group_id: self.group.clone(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
-            subscribed_topic_names: tells.then(|| vec![self.topic.clone()]),
+            subscribed_topic_names: reports_topic.then(|| vec![self.topic.clone()]),
             ..Default::default()
         }
     }
 
-    fn learn(&mut self, answer: ShareGroupHeartbeatResponse) {
+    /// Takes the epoch, the heartbeat interval and any new assignment from a heartbeat's response.
+    fn apply_response(&mut self, answer: ShareGroupHeartbeatResponse) {
         self.epoch = answer.member_epoch;
         self.is_reported = true;
         let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0);
         self.next_heartbeat = Instant::now() + Duration::from_millis(interval);
         if let Some(assignment) = answer.assignment {
-            let places = assignment.topic_partitions.into_iter().flat_map(|topic| {
-                let id = topic.topic_id;
-                let place = move |partition| TopicIdPartition { topic_id: id, partition };
-                topic.partitions.into_iter().map(place)
-            });
-            self.assigned = places.collect();
+            self.assigned = assignment
+                .topic_partitions
+                .into_iter()
+                .flat_map(|topic| {
+                    let topic_id = topic.topic_id;
+                    topic
+                        .partitions
+                        .into_iter()
+                        .map(move |partition| TopicIdPartition { topic_id, partition })
+                })
+                .collect();
         }
     }
 }

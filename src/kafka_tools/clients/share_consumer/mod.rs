@@ -43,6 +43,7 @@ const INCOMPLETE_REFRESH: Duration = Duration::from_millis(500);
 pub(crate) struct Outcome {
     pub(crate) place: TopicPartition,
     pub(crate) ranges: Vec<Range>,
+    /// Why the acknowledgements failed; `None` if they succeeded.
     pub(crate) error: Option<String>,
 }
 
@@ -58,6 +59,7 @@ pub(crate) struct ShareConsumer {
     fetches: JoinSet<Fetched>,
     /// The nodes with a fetch in flight, and the acknowledgements that it carries.
     fetching: BTreeMap<NodeId, Sent>,
+    /// Records that have been fetched, and that the next poll returns.
     buffer: Vec<Acquired>,
     /// Records that wait for their lock to be renewed. They are then handed out again.
     renewing: Vec<Acquired>,
@@ -84,12 +86,13 @@ impl ShareConsumer {
         }
     }
 
-    /// The next outcome of acknowledgements, the oldest first.
+    /// Takes the oldest outcome of acknowledgements that the caller has not seen yet.
     pub(crate) fn outcome(&mut self) -> Option<Outcome> {
         self.outcomes.pop_front()
     }
 
-    /// Waits until `end` for the next records; none on timeout or when there are outcomes to take.
+    /// Waits until `end` for the next records. Returns no records on timeout, or when there are
+    /// outcomes to take.
     pub(crate) async fn poll(&mut self, end: Option<Instant>) -> Result<Vec<Acquired>, Exception> {
         loop {
             if !self.buffer.is_empty() {
@@ -98,9 +101,10 @@ impl ShareConsumer {
             if !self.outcomes.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
                 return Ok(Vec::new());
             }
+
             self.refresh_if_due().await?;
-            match self.round(end).await {
-                Err(error) if may_pass(&error) => {
+            match self.fetch_round(end).await {
+                Err(error) if is_retriable(&error) => {
                     tracing::debug!(%error, "a round of share fetches failed; retrying");
                     let pause = Instant::now() + RETRY;
                     tokio::time::sleep_until(end.map_or(pause, |end| end.min(pause)).into()).await;
@@ -121,32 +125,40 @@ impl ShareConsumer {
         if kind == AcknowledgeType::Renew {
             self.renewing.extend(acquired.only(offset));
         }
-        self.answer_for(acquired, Range { first: offset, last: offset, kind });
+        self.acknowledge_range(acquired, Range { first: offset, last: offset, kind });
     }
 
-    fn answer_for(&mut self, acquired: &Acquired, range: Range) {
+    /// Queues an acknowledgement in the session that acquired the records. It fails at once if that
+    /// session has been lost.
+    fn acknowledge_range(&mut self, acquired: &Acquired, range: Range) {
         let session = self.sessions.entry(acquired.node).or_default();
         if session.is_open() {
             session.acknowledge(acquired.id, range);
         } else {
             let sent = Sent::from([(acquired.id, vec![range])]);
-            self.tell(sent, Some(ErrorCode::ShareSessionNotFound.message()));
+            self.record_outcomes(sent, Some(ErrorCode::ShareSessionNotFound.message()));
         }
     }
 
     /// Sends the pending acknowledgements, and collects their outcomes.
     pub(crate) async fn commit(&mut self) -> Result<(), Exception> {
-        let waiting = self.sessions.iter().filter(|(_, session)| session.is_waiting());
-        for node in waiting.map(|(node, _)| *node).collect::<Vec<_>>() {
+        let nodes: Vec<_> = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| session.is_waiting())
+            .map(|(node, _)| *node)
+            .collect();
+        for node in nodes {
             match self.send_acknowledgements(node, false).await {
-                Err(error) if !may_pass(&error) => return Err(error.into()),
+                Err(error) if !is_retriable(&error) => return Err(error.into()),
                 _ => {}
             }
         }
         Ok(())
     }
 
-    /// Waits for `work` on records. However long that takes, heartbeats are sent.
+    /// Waits for `work` and sends heartbeats meanwhile, so that slow work does not cost the
+    /// membership.
     pub(crate) async fn run_while_heartbeating<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
@@ -197,10 +209,12 @@ impl ShareConsumer {
         }
     }
 
-    /// Waits until a fetch is answered or something else is due.
-    async fn round(&mut self, end: Option<Instant>) -> Result<(), ClientError> {
+    /// Sends the heartbeat and the fetches that are due. Then waits for the response to a fetch, or
+    /// until the next heartbeat, the next metadata request or `end`.
+    async fn fetch_round(&mut self, end: Option<Instant>) -> Result<(), ClientError> {
         self.member.heartbeat(&mut self.cluster).await?;
         self.start_fetches().await?;
+
         let wake = self.member.next_heartbeat().min(self.next_refresh);
         let wake = end.map_or(wake, |end| end.min(wake));
         tokio::select! {
@@ -212,11 +226,12 @@ impl ShareConsumer {
         }
     }
 
-    /// Asks for new metadata if that is due.
+    /// Requests the topic's metadata if that is due. Fails only if the error is permanent.
     async fn refresh_if_due(&mut self) -> Result<(), Exception> {
         if Instant::now() < self.next_refresh {
             return Ok(());
         }
+
         let config = &self.settings.config;
         let may_create = config.allow_auto_create_topics();
         self.next_refresh = Instant::now() + config.metadata_max_age();
@@ -228,6 +243,7 @@ impl ShareConsumer {
             }
             other => other?,
         };
+
         for topic in answer.topics {
             match ErrorCode::from_code(topic.error_code) {
                 Some(ErrorCode::InvalidTopicException) => {
@@ -242,10 +258,14 @@ impl ShareConsumer {
         Ok(())
     }
 
+    /// Returns the leader of `place`. Returns `None` if it is unknown, or if the cached metadata
+    /// has another id for the topic.
     fn leader(&self, place: &TopicIdPartition) -> Option<NodeId> {
         let topic = &self.settings.topic;
-        let is_known = self.cluster.topic_id(topic) == Some(place.topic_id);
-        self.cluster.leader(topic, place.partition).filter(|_| is_known)
+        if self.cluster.topic_id(topic) != Some(place.topic_id) {
+            return None;
+        }
+        self.cluster.leader(topic, place.partition)
     }
 
     /// Fetches from every leader without a fetch in flight, and removes the partitions from the sessions of former
@@ -255,12 +275,15 @@ impl ShareConsumer {
             self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect_map();
         for place in self.member.assigned() {
             match self.leader(place) {
-                Some(leader) => drop(wanted.entry(leader).or_default().insert(*place)),
+                Some(leader) => {
+                    wanted.entry(leader).or_default().insert(*place);
+                }
                 None => {
                     self.next_refresh = self.next_refresh.min(Instant::now() + INCOMPLETE_REFRESH)
                 }
             }
         }
+
         for (node, places) in wanted {
             let is_idle = self.sessions.get(&node).is_none_or(Session::is_idle);
             if self.fetching.contains_key(&node) || (places.is_empty() && is_idle) {
@@ -268,9 +291,11 @@ impl ShareConsumer {
             }
             match self.start_fetch(node, &places).await {
                 // Skip an unreachable node, so that it does not delay records from other nodes.
-                Err(error) if may_pass(&error) => {
+                Err(error) if is_retriable(&error) => {
                     tracing::debug!(%error, node, "cannot start a share fetch; skipping the node in this round");
-                    places.iter().for_each(|place| self.forget_leader(place.partition));
+                    for place in &places {
+                        self.forget_leader(place.partition);
+                    }
                 }
                 other => other?,
             }
@@ -278,6 +303,8 @@ impl ShareConsumer {
         Ok(())
     }
 
+    /// Sends `node` a fetch for `places`, with the pending acknowledgements. A task in `fetches`
+    /// waits for the response.
     async fn start_fetch(
         &mut self,
         node: NodeId,
@@ -287,17 +314,19 @@ impl ShareConsumer {
             .cluster
             .node(node)
             .await
-            .inspect_err(|error| self.fail(node, Sent::new(), error))?;
+            .inspect_err(|error| self.fail_session(node, Sent::new(), error))?;
         let version = connection.version_of::<ShareFetchRequest>()?;
+
         let session = self.sessions.entry(node).or_default();
         let (request, sent) = session.fetch(places, &self.member.id, &self.settings);
         let answer = match connection.start(&request, version) {
             Ok(answer) => answer,
             Err(error) => {
-                self.fail(node, sent, &error);
+                self.fail_session(node, sent, &error);
                 return Err(error);
             }
         };
+
         self.fetching.insert(node, sent);
         self.fetches.spawn(async move {
             // Dropping the connection would end the fetch.
@@ -313,28 +342,40 @@ impl ShareConsumer {
         self.next_refresh = self.next_refresh.min(Instant::now() + RETRY);
     }
 
+    /// Handles the response to a fetch: records the outcomes of the acknowledgements that the fetch
+    /// carried, and buffers the acquired records.
     fn receive(
         &mut self,
         node: NodeId,
         answer: Result<ShareFetchResponse, ClientError>,
     ) -> Result<(), ClientError> {
         let sent = self.fetching.remove(&node).unwrap_or_default();
-        let answer = answer.inspect_err(|error| self.fail(node, sent.clone(), error))?;
-        let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
+        let answer = answer.inspect_err(|error| self.fail_session(node, sent.clone(), error))?;
+        let mut sent = self.check_response(node, answer.error_code, answer.error_message, sent)?;
+
         for topic in answer.responses {
             for partition in topic.partitions {
-                let topic_id = topic.topic_id;
-                let index = partition.partition_index;
-                let place = TopicIdPartition { topic_id, partition: index };
+                let place = TopicIdPartition {
+                    topic_id: topic.topic_id,
+                    partition: partition.partition_index,
+                };
                 let message = partition.acknowledge_error_message.clone();
-                self.tell_of(&mut sent, place, partition.acknowledge_error_code, message);
+                self.record_partition_outcome(
+                    &mut sent,
+                    place,
+                    partition.acknowledge_error_code,
+                    message,
+                );
                 self.buffer_partition(node, place, partition)?;
             }
         }
-        self.tell(sent, None);
+        // The response need not name a partition whose acknowledgements succeeded.
+        self.record_outcomes(sent, None);
         Ok(())
     }
 
+    /// Buffers the records that a fetch acquired in one partition. Acquired offsets without a
+    /// record are acknowledged as gaps.
     fn buffer_partition(
         &mut self,
         node: NodeId,
@@ -350,20 +391,22 @@ impl ShareConsumer {
             }
             other => other?,
         }
+
         let mut ranges = partition.acquired_records;
         ranges.sort_by_key(|range| range.first_offset);
         let Some(first) = ranges.first().map(|range| range.first_offset) else { return Ok(()) };
         let chunk = Chunk::new(place.clone(), first, partition.records);
         let acquired = Acquired { place, id, node, chunk, ranges };
         for (first, last) in acquired.gaps()? {
-            self.answer_for(&acquired, Range { first, last, kind: AcknowledgeType::Gap });
+            self.acknowledge_range(&acquired, Range { first, last, kind: AcknowledgeType::Gap });
         }
         self.buffer.push(acquired);
         Ok(())
     }
 
-    /// Sends a node its pending acknowledgements, after the fetch that is in flight.
+    /// Sends `node` its pending acknowledgements, and ends the session if `ends` is set.
     async fn send_acknowledgements(&mut self, node: NodeId, ends: bool) -> Result<(), ClientError> {
+        // A session allows one request at a time, so wait for the node's fetch first.
         while self.fetching.contains_key(&node)
             && let Some(fetched) = self.fetches.join_next().await
         {
@@ -371,40 +414,51 @@ impl ShareConsumer {
             match self.receive(other, answer) {
                 // Another node's error does not affect these acknowledgements, and after an error of this node none are
                 // left.
-                Err(error) if may_pass(&error) => tracing::debug!(%error, "a share fetch failed"),
+                Err(error) if is_retriable(&error) => {
+                    tracing::debug!(%error, "a share fetch failed")
+                }
                 received => received?,
             }
         }
         if !self.sessions.get(&node).is_some_and(Session::is_open) {
             return Ok(());
         }
+
         let connection = self
             .cluster
             .node(node)
             .await
-            .inspect_err(|error| self.fail(node, Sent::new(), error))?;
+            .inspect_err(|error| self.fail_session(node, Sent::new(), error))?;
         let version = connection.version_of::<ShareAcknowledgeRequest>()?;
         let session = self.sessions.entry(node).or_default();
         let (request, sent) = session.acknowledgements(&self.member.id, &self.settings.group, ends);
         let answer = connection
             .send(&request, version)
             .await
-            .inspect_err(|error| self.fail(node, sent.clone(), error))?;
-        let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
+            .inspect_err(|error| self.fail_session(node, sent.clone(), error))?;
+
+        let mut sent = self.check_response(node, answer.error_code, answer.error_message, sent)?;
         for topic in answer.responses {
             for partition in topic.partitions {
-                let topic_id = topic.topic_id;
-                let index = partition.partition_index;
-                let place = TopicIdPartition { topic_id, partition: index };
-                self.tell_of(&mut sent, place, partition.error_code, partition.error_message);
+                let place = TopicIdPartition {
+                    topic_id: topic.topic_id,
+                    partition: partition.partition_index,
+                };
+                self.record_partition_outcome(
+                    &mut sent,
+                    place,
+                    partition.error_code,
+                    partition.error_message,
+                );
             }
         }
-        self.tell(sent, None);
+        self.record_outcomes(sent, None);
         Ok(())
     }
 
-    /// Handles the top-level error code of a response. Without an error, returns the acknowledgements `sent`.
-    fn settle(
+    /// Handles the top-level error code of a response. An error fails the acknowledgements `sent`;
+    /// otherwise they are handed back.
+    fn check_response(
         &mut self,
         node: NodeId,
         code: i16,
@@ -413,27 +467,29 @@ impl ShareConsumer {
     ) -> Result<Sent, ClientError> {
         let error = ClientError::check(code, message).err();
         let code = error.as_ref().and_then(ClientError::code).unwrap_or(ErrorCode::None);
-        self.sessions.entry(node).or_default().answered(code);
+        self.sessions.entry(node).or_default().handle_response(code);
         let Some(error) = error else { return Ok(sent) };
+
         if is_fenced(&error) {
-            self.member.hurry();
+            self.member.heartbeat_soon();
         }
-        self.tell(sent, Some(&error.to_string()));
+        self.record_outcomes(sent, Some(&error.to_string()));
         Err(error)
     }
 
-    /// Forgets the session with a node that has not answered.
-    fn fail(&mut self, node: NodeId, mut sent: Sent, error: &ClientError) {
+    /// Forgets the session with a node that has not answered, and fails both the acknowledgements
+    /// `sent` and those that were still pending.
+    fn fail_session(&mut self, node: NodeId, mut sent: Sent, error: &ClientError) {
         if let Some(mut session) = self.sessions.remove(&node) {
             for (place, ranges) in session.take() {
                 sent.entry(place).or_default().extend(ranges);
             }
         }
-        self.tell(sent, Some(&error.to_string()));
+        self.record_outcomes(sent, Some(&error.to_string()));
     }
 
-    /// Records the outcome of one partition's acknowledgements.
-    fn tell_of(
+    /// Removes the acknowledgements of one partition from `sent`, and records their outcome.
+    fn record_partition_outcome(
         &mut self,
         sent: &mut Sent,
         place: TopicIdPartition,
@@ -442,12 +498,13 @@ impl ShareConsumer {
     ) {
         if let Some(ranges) = sent.remove(&place) {
             let error = ClientError::check(code, message).err().map(|error| error.to_string());
-            self.tell(Sent::from([(place, ranges)]), error.as_deref());
+            self.record_outcomes(Sent::from([(place, ranges)]), error.as_deref());
         }
     }
 
-    /// Records the outcome of acknowledgements. Renewed records are handed out again.
-    fn tell(&mut self, sent: Sent, error: Option<&str>) {
+    /// Records the outcome of acknowledgements. Records whose lock was renewed return to the
+    /// buffer.
+    fn record_outcomes(&mut self, sent: Sent, error: Option<&str>) {
         for (id, mut ranges) in sent {
             let is_answered = |acquired: &Acquired| {
                 acquired.id == id && ranges.iter().any(|range| acquired.is_renewed_by(range))
@@ -458,6 +515,8 @@ impl ShareConsumer {
             if error.is_none() {
                 self.buffer.extend(renewed);
             }
+
+            // The caller did not acknowledge the gaps, and so is not told of them.
             ranges.retain(|range| range.kind != AcknowledgeType::Gap);
             if !ranges.is_empty() {
                 let place = TopicPartition::new(self.settings.topic.clone(), id.partition);
@@ -469,7 +528,7 @@ impl ShareConsumer {
 }
 
 /// Whether the error is transient, so that the same request may succeed later.
-fn may_pass(error: &ClientError) -> bool {
+fn is_retriable(error: &ClientError) -> bool {
     // A node with a session may have left the cluster.
     let is_gone = error.code() == Some(ErrorCode::BrokerNotAvailable);
     is_transient(error) || is_fenced(error) || is_gone

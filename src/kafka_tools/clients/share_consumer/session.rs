@@ -64,7 +64,9 @@ pub(super) type Sent = BTreeMap<TopicIdPartition, Vec<Range>>;
 pub(super) struct Session {
     /// The epoch of the next request; 0 before the session is open.
     epoch: i32,
-    known: BTreeSet<TopicIdPartition>,
+    /// The partitions that the node has in the session.
+    partitions: BTreeSet<TopicIdPartition>,
+    /// The acknowledgements for the next request.
     waiting: Sent,
 }
 
@@ -80,10 +82,10 @@ impl Session {
 
     /// Whether a fetch without partitions would tell the node nothing.
     pub(super) fn is_idle(&self) -> bool {
-        self.known.is_empty() && self.waiting.is_empty()
+        self.partitions.is_empty() && self.waiting.is_empty()
     }
 
-    /// Acknowledges offsets with the next request.
+    /// Queues an acknowledgement for the next request. It extends the previous range if it can.
     pub(super) fn acknowledge(&mut self, place: TopicIdPartition, range: Range) {
         let ranges = self.waiting.entry(place).or_default();
         match ranges.last_mut() {
@@ -96,7 +98,8 @@ impl Session {
         }
     }
 
-    /// A fetch from exactly the partitions `wanted`, and the acknowledgements that it carries.
+    /// Builds a fetch that leaves the session with exactly the partitions `wanted`. Returns the
+    /// request and the acknowledgements that it carries.
     pub(super) fn fetch(
         &mut self,
         wanted: &BTreeSet<TopicIdPartition>,
@@ -104,11 +107,15 @@ impl Session {
         settings: &Settings,
     ) -> (ShareFetchRequest, Sent) {
         let sent = self.take();
-        let carried: BTreeSet<_> = sent.keys().copied().collect();
-        let named = wanted.difference(&self.known).chain(&carried).copied().collect();
-        let forgotten: BTreeSet<_> = self.known.union(&carried).copied().collect();
-        let forgotten = forgotten.difference(wanted).copied().collect();
-        self.known.clone_from(wanted);
+
+        // Naming a partition adds it to the session. So a partition that is named only for its
+        // acknowledgements has to be forgotten in the same request.
+        let acknowledged: BTreeSet<_> = sent.keys().copied().collect();
+        let named = wanted.difference(&self.partitions).chain(&acknowledged).copied().collect();
+        let in_session: BTreeSet<_> = self.partitions.union(&acknowledged).copied().collect();
+        let forgotten = in_session.difference(wanted).copied().collect();
+        self.partitions.clone_from(wanted);
+
         let partition = |place: &TopicIdPartition| FetchPartition {
             partition_index: place.partition,
             acknowledgement_batches: batches(sent.get(place), |first_offset, last_offset, kind| {
@@ -121,10 +128,11 @@ impl Session {
             }),
             ..Default::default()
         };
-        let topics = by_id(&named, partition).into_iter().map(|(topic_id, partitions)| {
+        let topics = group_by_topic(&named, partition).into_iter().map(|(topic_id, partitions)| {
             FetchTopic { topic_id, partitions, ..Default::default() }
         });
-        let forgotten = by_id(&forgotten, |place| place.partition).into_iter();
+        let forgotten = group_by_topic(&forgotten, |place| place.partition).into_iter();
+
         let config = &settings.config;
         let request = ShareFetchRequest {
             group_id: Some(settings.group.clone()),
@@ -149,7 +157,8 @@ impl Session {
         (request, sent)
     }
 
-    /// A request that only acknowledges, and perhaps ends the session; and the acknowledgements that it carries.
+    /// Builds a request that only acknowledges, and that ends the session if `ends` is set. Returns
+    /// the request and the acknowledgements that it carries.
     pub(super) fn acknowledgements(
         &mut self,
         member: &str,
@@ -170,15 +179,16 @@ impl Session {
             ..Default::default()
         };
         let places = sent.keys().copied().collect();
-        let topics = by_id(&places, partition).into_iter().map(|(topic_id, partitions)| {
-            AcknowledgeTopic { topic_id, partitions, ..Default::default() }
-        });
-        let renews = |range: &Range| range.kind == AcknowledgeType::Renew;
+        let topics =
+            group_by_topic(&places, partition).into_iter().map(|(topic_id, partitions)| {
+                AcknowledgeTopic { topic_id, partitions, ..Default::default() }
+            });
+
         let request = ShareAcknowledgeRequest {
             group_id: Some(group.to_owned()),
             member_id: Some(member.to_owned()),
             share_session_epoch: if ends { FINAL } else { self.epoch },
-            is_renew_ack: sent.values().flatten().any(renews),
+            is_renew_ack: sent.values().flatten().any(|range| range.kind == AcknowledgeType::Renew),
             topics: topics.collect(),
             ..Default::default()
         };
@@ -186,7 +196,7 @@ impl Session {
     }
 
     /// Handles the error code of a response. Returns whether the node still has the session.
-    pub(super) fn answered(&mut self, code: ErrorCode) -> bool {
+    pub(super) fn handle_response(&mut self, code: ErrorCode) -> bool {
         let is_lost = matches!(
             code,
             ErrorCode::ShareSessionNotFound
@@ -201,21 +211,25 @@ impl Session {
         !is_lost
     }
 
-    /// The waiting acknowledgements, each partition's in the order of its offsets.
+    /// Takes the pending acknowledgements, sorted by offset within each partition.
     pub(super) fn take(&mut self) -> Sent {
         let mut sent = std::mem::take(&mut self.waiting);
-        sent.values_mut().for_each(|ranges| ranges.sort_by_key(|range| range.first));
+        for ranges in sent.values_mut() {
+            ranges.sort_by_key(|range| range.first);
+        }
         sent
     }
 }
 
+/// Builds an acknowledgement batch for each range, by calling `batch` with its first offset, its
+/// last offset and the code of its type.
 fn batches<B>(ranges: Option<&Vec<Range>>, batch: impl Fn(Offset, Offset, i8) -> B) -> Vec<B> {
     let ranges = ranges.into_iter().flatten();
     ranges.map(|range| batch(range.first, range.last, range.kind as i8)).collect()
 }
 
 /// Groups per-partition values by topic id.
-fn by_id<P>(
+fn group_by_topic<P>(
     places: &BTreeSet<TopicIdPartition>,
     value: impl Fn(&TopicIdPartition) -> P,
 ) -> BTreeMap<Uuid, Vec<P>> {
@@ -249,7 +263,7 @@ mod tests {
         let settings = Settings::new("t", &pairs.to_vec()).expect("they make sense");
         let wanted = partitions.iter().map(|partition| place(*partition)).collect();
         let (request, _) = session.fetch(&wanted, "m", &settings);
-        session.answered(ErrorCode::None);
+        session.handle_response(ErrorCode::None);
         let named = request
             .topics
             .iter()
@@ -266,14 +280,14 @@ mod tests {
         assert_eq!(next(&mut session, &[0, 1]), (1, vec![], vec![]));
         session.acknowledge(place(1), range(4, 4, AcknowledgeType::Accept));
         assert_eq!(next(&mut session, &[0, 2]), (2, vec![(1, 1), (2, 0)], vec![1]));
-        assert!(!session.answered(ErrorCode::ShareSessionNotFound) && !session.is_open());
+        assert!(!session.handle_response(ErrorCode::ShareSessionNotFound) && !session.is_open());
         assert_eq!(next(&mut session, &[2]), (0, vec![(2, 0)], vec![]));
     }
 
     #[test]
     fn acknowledgements_are_ranges_in_order() {
         let mut session = Session::default();
-        session.answered(ErrorCode::None);
+        session.handle_response(ErrorCode::None);
         // Gaps are acknowledged before the records.
         session.acknowledge(place(0), range(6, 9, AcknowledgeType::Gap));
         for offset in [3, 4, 5] {

@@ -32,7 +32,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The settings in `properties`, and the consumer's defaults for all others.
+    /// Reads and checks the settings in `properties`. Missing settings get the consumer's defaults.
     pub(crate) fn new(topic: &str, properties: &Properties) -> Result<Self, Exception> {
         let unsupported: Vec<_> =
             UNSUPPORTED.into_iter().filter(|name| property(properties, name).is_some()).collect();
@@ -42,13 +42,15 @@ impl Settings {
                 "A member of a share group does not take {names}."
             )));
         }
+
         let modes = ["batch_optimized", "record_limit"];
         if let Some(mode) = property(properties, MODE).map(str::trim)
-            && !modes.iter().any(|known| known.eq_ignore_ascii_case(mode))
+            && !modes.iter().any(|name| name.eq_ignore_ascii_case(mode))
         {
             let why = format!("{MODE} takes batch_optimized or record_limit, not `{mode}`.");
             return Err(invalid(MODE, mode, &why));
         }
+
         let config = ClientConfig::new(Client::ShareConsumer, properties)?;
         let group = config.group_id().unwrap_or_default().to_owned();
         if group.is_empty() {
