@@ -177,17 +177,19 @@ impl Gateway {
         caller: &Caller,
         ticket: &mut Ticket,
     ) -> Result<Answer, Answer> {
-        let body = ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await;
-        let body = body.map_err(|unread| match unread {
-            Unread::TooLong => Answer::error(
-                42209,
-                &format!("The schema is too large: a request has at most {BODY_BYTES_MAX} bytes"),
-            ),
-            Unread::TooSlow => Answer::error(408, "The request takes too long"),
-            Unread::Broken => Answer::error(400, "The request cannot be read"),
-            Unread::Busy => busy(),
-            Unread::Encoding(why) => Answer::error(400, why),
-        })?;
+        let body =
+            ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await.map_err(|unread| match unread {
+                Unread::TooLong => Answer::error(
+                    42209,
+                    &format!(
+                        "The schema is too large: a request has at most {BODY_BYTES_MAX} bytes"
+                    ),
+                ),
+                Unread::TooSlow => Answer::error(408, "The request takes too long"),
+                Unread::Broken => Answer::error(400, "The request cannot be read"),
+                Unread::Busy => busy(),
+                Unread::Encoding(why) => Answer::error(400, why),
+            })?;
         // Reserve no memory for JSON values: the registry parses the body itself, after it has checked the rights.
         if !ticket.reserve(cost(body.len(), 0)).await {
             return Err(busy());

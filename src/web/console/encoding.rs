@@ -93,9 +93,11 @@ pub(super) async fn sample(schemas: &Schemas, asked: Sampled) -> Result<Value, F
     let choice = Choice::Version(asked.version);
     let writer =
         schemas.writer(("", Part::Value), &naming, &choice, asked.message.as_deref()).await?;
-    let sample = schemas.source.work(move |_| writer.sample()).await?;
-    let sample =
-        sample.ok_or_else(|| Fault::too_large("This schema is too large for a sample."))?;
+    let sample = schemas
+        .source
+        .work(move |_| writer.sample())
+        .await?
+        .ok_or_else(|| Fault::too_large("This schema is too large for a sample."))?;
     Ok(json!({"text": format!("{sample:#}")}))
 }
 

@@ -43,8 +43,8 @@ impl Acl {
 /// Builds an ACL. `words` are the resource type, the pattern type, the operation and the
 /// permission. `texts` are the resource name, the principal and the host.
 fn parsed(words: [&str; 4], texts: [&str; 3]) -> Result<acl::Acl, Fault> {
-    let unknown = |word| Fault::wrong(format!("{word:?} is not a valid value in an ACL"));
-    let codes = vocabulary::codes(words).map_err(unknown)?;
+    let codes = vocabulary::codes(words)
+        .map_err(|word| Fault::wrong(format!("{word:?} is not a valid value in an ACL")))?;
     Ok(acl::Acl::new(codes, texts.map(str::to_owned)))
 }
 

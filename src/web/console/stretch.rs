@@ -239,8 +239,9 @@ pub(super) async fn read(
         // The isolation level applies to a whole request, so stable stretches get their own.
         let mut leaders: BTreeMap<(NodeId, bool), Vec<Wanted<'_>>> = BTreeMap::new();
         for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
-            let leader = cluster.leader(topic, stretch.partition);
-            let leader = leader.ok_or_else(|| Fault::unknown("A partition has no leader."))?;
+            let leader = cluster
+                .leader(topic, stretch.partition)
+                .ok_or_else(|| Fault::unknown("A partition has no leader."))?;
             let wanted =
                 Target::new(topic, stretch.partition).read_from(stretch.position, PARTITION_BYTES);
             leaders.entry((leader, stretch.is_stable)).or_default().push(wanted);

@@ -176,8 +176,9 @@ pub(super) async fn abort(
         return Err(Fault::wrong("This transaction does not hang any more."));
     }
 
-    let leader = cluster.leader(&asked.topic, asked.partition);
-    let leader = leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?;
+    let leader = cluster
+        .leader(&asked.topic, asked.partition)
+        .ok_or_else(|| Fault::unknown("The partition has no leader."))?;
     let epoch = i16::try_from(asked.producer_epoch).unwrap_or_default();
     let marker = transactions::marker(asked.producer_id, epoch, asked.coordinator_epoch);
     let partition = TopicPartition::new(&asked.topic, asked.partition);

@@ -274,19 +274,20 @@ async fn write(
 /// Gets a new producer id from any broker.
 async fn new_sequence(cluster: &mut Cluster) -> Result<Sequence, ClientError> {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    let asking = async |cluster: &mut Cluster| {
-        let node = cluster.any().await?;
-        let answer = node
-            .send(&request, node.version_up_to::<InitProducerIdRequest>(INIT_VERSION_MAX)?)
-            .await?;
-        // Report a topic authorization error: only a user who may write to no topic gets no producer id.
-        if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-            return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()));
-        }
-        ClientError::check(answer.error_code, None)?;
-        Ok(Sequence { id: answer.producer_id, epoch: answer.producer_epoch, next: 0 })
-    };
-    cluster.retry(asking).await
+    cluster
+        .retry(async |cluster: &mut Cluster| {
+            let node = cluster.any().await?;
+            let answer = node
+                .send(&request, node.version_up_to::<InitProducerIdRequest>(INIT_VERSION_MAX)?)
+                .await?;
+            // Report a topic authorization error: only a user who may write to no topic gets no producer id.
+            if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+                return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()));
+            }
+            ClientError::check(answer.error_code, None)?;
+            Ok(Sequence { id: answer.producer_id, epoch: answer.producer_epoch, next: 0 })
+        })
+        .await
 }
 
 /// Sends the first pending batch of each partition to its leader, and returns a response for each.

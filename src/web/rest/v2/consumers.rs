@@ -369,9 +369,9 @@ impl Handle {
         command: Command,
     ) -> Result<impl Future<Output = Result<Answer, Failure>> + use<>, Failure> {
         let (reply, answer) = oneshot::channel();
-        let refused =
-            |_| if self.commands.is_closed() { no_such_instance() } else { Failure::busy() };
-        self.commands.try_send((command, reply)).map_err(refused)?;
+        self.commands.try_send((command, reply)).map_err(|_| {
+            if self.commands.is_closed() { no_such_instance() } else { Failure::busy() }
+        })?;
         Ok(async { answer.await.map_err(|_| no_such_instance())? })
     }
 }

@@ -69,11 +69,13 @@ pub(super) async fn produce(
         [&keys, &values].map(|encoder| encoder.writer().map(|writer| writer.id));
     let now = call.shared.timestamp();
     let mut memory = EncodingMemory::begin(call.ticket.share.answers());
-    let encoding = move |job: &Job| {
-        (encode(&records, &keys, &values, partition, now, &mut memory, job), memory)
-    };
     // `_memory` keeps the memory of the encoded records reserved until they are written.
-    let (records, _memory) = schemas.source.work(encoding).await?;
+    let (records, _memory) = schemas
+        .source
+        .work(move |job: &Job| {
+            (encode(&records, &keys, &values, partition, now, &mut memory, job), memory)
+        })
+        .await?;
     let records = records?;
 
     let outcomes = producer.send(cluster, &target, &records).await;

@@ -51,8 +51,8 @@ pub(super) async fn route(call: &Call<'_>, name: &str) -> Result<Answer, Failure
 
 /// The protocol codes of a resource type, a pattern type, an operation and a permission.
 fn codes(words: [&str; 4]) -> Result<[i8; 4], Failure> {
-    let unknown = |word| Failure::wrong(format!("{word} is not a valid value in an ACL."));
-    vocabulary::codes(words).map_err(unknown)
+    vocabulary::codes(words)
+        .map_err(|word| Failure::wrong(format!("{word} is not a valid value in an ACL.")))
 }
 
 /// Builds an ACL filter from the query. A missing parameter matches anything.
@@ -98,12 +98,14 @@ async fn search(call: &Call<'_>) -> Result<Answer, Failure> {
 }
 
 async fn create(call: &Call<'_>, acls: Vec<NewAcl>) -> Result<Answer, Failure> {
-    let parse = |acl: NewAcl| {
-        let codes =
-            codes([&acl.resource_type, &acl.pattern_type, &acl.operation, &acl.permission])?;
-        Ok(Acl::new(codes, [acl.resource_name, acl.principal, acl.host]))
-    };
-    let acls = acls.into_iter().map(parse).collect::<Result<Vec<_>, Failure>>()?;
+    let acls = acls
+        .into_iter()
+        .map(|acl| {
+            let codes =
+                codes([&acl.resource_type, &acl.pattern_type, &acl.operation, &acl.permission])?;
+            Ok(Acl::new(codes, [acl.resource_name, acl.principal, acl.host]))
+        })
+        .collect::<Result<Vec<_>, Failure>>()?;
     call.client().await?.cluster().call(&acls::create_request(acls)).await?;
     Ok(Answer::new(201, Vec::new()))
 }

@@ -60,8 +60,11 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
         }
         ["lags", topic, "partitions", partition] => {
             let place = TopicPartition::new(*topic, number(partition)?);
-            let lag = group.lags(cluster).await?.remove(&place);
-            let lag = lag.ok_or_else(|| Failure::missing(format!("An offset in {place}")))?;
+            let lag = group
+                .lags(cluster)
+                .await?
+                .remove(&place)
+                .ok_or_else(|| Failure::missing(format!("An offset in {place}")))?;
             Ok(group.lag(links, &place, lag).into())
         }
         _ => Err(Failure::no_route()),

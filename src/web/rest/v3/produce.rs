@@ -489,9 +489,10 @@ fn encode(
     let headers = headers
         .into_iter()
         .map(|Header { name, value }| {
-            let value = value.map(|value| BASE64.decode(value)).transpose();
-            let value =
-                value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?;
+            let value = value
+                .map(|value| BASE64.decode(value))
+                .transpose()
+                .map_err(|_| Failure::wrong("The value of a header is not in base64."))?;
             Ok((name, value))
         })
         .collect::<Result<_, Failure>>()?;
