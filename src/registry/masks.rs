@@ -261,8 +261,12 @@ impl Family {
         let mut versions = Vec::new();
         let mut references = 0;
         for version in members {
-            let tags = version.content.metadata.iter().flat_map(|metadata| &metadata.tags);
-            let tags = tags.filter(|(_, tags)| tags.iter().any(|tag| hidden.has(tag)));
+            let tags = version
+                .content
+                .metadata
+                .iter()
+                .flat_map(|metadata| &metadata.tags)
+                .filter(|(_, tags)| tags.iter().any(|tag| hidden.has(tag)));
             paths.extend(tags.map(|(path, _)| (self.label(&version.subject), path.as_str())));
 
             match self.source(state, version) {

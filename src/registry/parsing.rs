@@ -48,8 +48,12 @@ impl<'a> Search<'a> {
             };
 
             if self.chain.iter().any(|ancestor| std::ptr::eq(*ancestor, &**version)) {
-                let show = |link: &&Version| format!("{} version {}", link.subject, link.number);
-                let chain: Vec<_> = self.chain.iter().chain([&&**version]).map(show).collect();
+                let chain: Vec<_> = self
+                    .chain
+                    .iter()
+                    .chain([&&**version])
+                    .map(|link| format!("{} version {}", link.subject, link.number))
+                    .collect();
                 let chain = chain.join(" -> ");
                 return Err(Fault::invalid_schema(format!("its references form a cycle: {chain}")));
             }

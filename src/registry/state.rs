@@ -144,8 +144,9 @@ impl State {
                 self.settings.insert(subject.clone(), Arc::new(Settings::from_record(value)));
             }
             Key::Mode(subject) => {
-                let mode = json::text(&value, "mode")?.and_then(|name| Mode::from_name(&name));
-                let mode = mode.ok_or_else(|| Fault::malformed("its mode is not known"))?;
+                let mode = json::text(&value, "mode")?
+                    .and_then(|name| Mode::from_name(&name))
+                    .ok_or_else(|| Fault::malformed("its mode is not known"))?;
                 self.modes.insert(subject.clone(), mode);
             }
             Key::Context(context) => {

@@ -154,10 +154,12 @@ pub(super) fn list(call: &Call<'_>) -> Value {
             let (context, bare) = names::split(&to);
             (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
         });
-    let record = |(key, value): (Key, Value)| {
-        json!([String::from_utf8_lossy(&key.to_bytes()), value.to_string()])
-    };
-    versions.chain(aliases).map(record).collect()
+    versions
+        .chain(aliases)
+        .map(|(key, value): (Key, Value)| {
+            json!([String::from_utf8_lossy(&key.to_bytes()), value.to_string()])
+        })
+        .collect()
 }
 
 /// Makes `name` an alias, and keeps its other settings. Does nothing if it is that alias already.
@@ -229,8 +231,9 @@ pub(super) fn comparison(call: &mut Call<'_>, cluster: &str) -> Result<Value, Fa
         return Ok(json!({}));
     }
 
-    let unknown = || Fault::new(404, "This registry was not compared with that of this cluster");
-    let stored = state.comparisons.get(cluster).ok_or_else(unknown)?;
+    let stored = state.comparisons.get(cluster).ok_or_else(|| {
+        Fault::new(404, "This registry was not compared with that of this cluster")
+    })?;
     if call.request.method == "DELETE" {
         if !state.subjects().all(|(name, _)| call.rights.may_unmask(names::split(name).1)) {
             let why =

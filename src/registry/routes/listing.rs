@@ -122,9 +122,10 @@ pub(super) fn subjects_of_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> 
 }
 
 pub(super) fn versions_of_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> {
-    let show =
-        |version: &Arc<Version>| json!({"subject": &*version.subject, "version": version.number});
-    Ok(holders(call, id)?.into_iter().map(show).collect())
+    Ok(holders(call, id)?
+        .into_iter()
+        .map(|version| json!({"subject": &*version.subject, "version": version.number}))
+        .collect())
 }
 
 pub(super) fn ids_of_guid(call: &Call<'_>, guid: &str) -> Value {

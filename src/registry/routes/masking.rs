@@ -48,8 +48,10 @@ struct Report {
 /// Answers `GET /masks/TOPIC`. Subjects that the user may not read are left out.
 pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     call.need(Need::Read, &format!("{name}-value"))?;
-    let unknown = || Fault::new(404, format!("There is no topic '{name}'"));
-    let masks = call.rights.masks_of(name).ok_or_else(unknown)?;
+    let masks = call
+        .rights
+        .masks_of(name)
+        .ok_or_else(|| Fault::new(404, format!("There is no topic '{name}'")))?;
 
     let has_omitted = Cell::new(false);
     let is_visible = |subject: &str| {

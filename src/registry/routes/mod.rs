@@ -268,8 +268,8 @@ impl Call<'_> {
         let asked = self.target.name(name);
         let subject = self.state.unaliased(asked.clone());
         // Name the subject as requested: the standard denial would reveal an alias's target.
-        let denied = |_| Fault::denied(need, &format!("the subject '{asked}'"));
-        self.need(need, &subject).map_err(denied)?;
+        self.need(need, &subject)
+            .map_err(|_| Fault::denied(need, &format!("the subject '{asked}'")))?;
         Ok(subject)
     }
 

@@ -20,8 +20,8 @@ fn first_readable<'a>(
     let visible = holders.clone().find(|version| call.rights.sees(&version.subject));
     let version = visible.or_else(|| holders.next()).ok_or_else(|| Fault::no_schema(name))?;
     // Use a custom denial: the standard message would reveal the subject's name.
-    let denied = |_| Fault::denied(Need::Read, &format!("the schema {name}"));
-    call.need(Need::Read, &version.subject).map_err(denied)?;
+    call.need(Need::Read, &version.subject)
+        .map_err(|_| Fault::denied(Need::Read, &format!("the schema {name}")))?;
     Ok(version)
 }
 
@@ -134,6 +134,7 @@ pub(super) fn by_metadata(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
             && version.content.metadata.is_some()
             && wanted.all(|(key, value)| version.content.property(key) == Some(value))
     });
-    let missing = || call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"));
-    call.show_whole(newest.ok_or_else(missing)?)
+    call.show_whole(newest.ok_or_else(|| {
+        call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"))
+    })?)
 }

@@ -116,8 +116,9 @@ pub(super) fn look_up(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
         }
     }
 
-    let missing = || call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"));
-    Err(invalid.unwrap_or_else(missing))
+    Err(invalid.unwrap_or_else(|| {
+        call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"))
+    }))
 }
 
 /// Returns the newest version of `subject` that equals `content`, exactly or after normalization.
