@@ -57,9 +57,9 @@ fn expected(value_type: &Type, value: &Value) -> Mismatch {
 
 impl Encoder<'_> {
     fn spend(&mut self, bytes: usize) -> Result<(), Mismatch> {
-        let error =
-            |_| Mismatch::fatal("the value is too large, or fits too many branches of unions");
-        self.budget.spend(bytes).map_err(error)
+        self.budget.spend(bytes).map_err(|_| {
+            Mismatch::fatal("the value is too large, or fits too many branches of unions")
+        })
     }
 
     /// Encodes `value` as the type `id`. `depth` is the level at which it is nested.

@@ -4,7 +4,7 @@
 
 use super::decode::{Decoder, Form};
 use super::logical::{has_room, unscaled};
-use super::{AvroSchema, Field, Id, Kind, Logical, Primitive, Type, split_name};
+use super::{AvroSchema, Id, Kind, Logical, Primitive, Type, split_name};
 use crate::SchemaError;
 use crate::framing::show_guid;
 use crate::limits::Budget;
@@ -34,16 +34,18 @@ impl AvroSchema {
         let stored = walk.enter(id, |walk| match &avro_type.kind {
             Kind::Array(id) => Ok(Shape::List(self.shape_of(*id, walk)?.into())),
             Kind::Map(id) => Ok(Shape::Map(Scalar::String, self.shape_of(*id, walk)?.into())),
-            Kind::Record(record) => {
-                let member = |field: &Field| {
+            Kind::Record(record) => record
+                .fields
+                .iter()
+                .map(|field| {
                     let mut member = Member::named(&field.name, self.shape_of(field.id, walk)?);
                     let aliases =
                         field.aliases.iter().filter(|alias| record.field(alias).is_none());
                     member.keys.extend(aliases.cloned());
                     Ok(member)
-                };
-                record.fields.iter().map(member).collect::<Result<_, _>>().map(Shape::Struct)
-            }
+                })
+                .collect::<Result<_, _>>()
+                .map(Shape::Struct),
             Kind::Union(branches) => {
                 let members = non_null_branches(&self.types, branches).map(|id| {
                     let label = self.types[id].label();

@@ -329,10 +329,13 @@ fn text_of(described: &Value) -> Result<String, Refusal> {
 /// The walk steps that fetch a schema's references, in reverse order.
 fn fetch_steps(described: &Value, referrer: &str) -> Vec<Step> {
     let references = described["references"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let step = |reference: &Value| Step::Fetch {
-        name: reference["name"].as_str().unwrap_or_default().to_owned(),
-        subject: referred_subject(referrer, reference["subject"].as_str().unwrap_or_default()),
-        version: reference["version"].as_i64().unwrap_or(-1),
-    };
-    references.iter().rev().map(step).collect()
+    references
+        .iter()
+        .rev()
+        .map(|reference| Step::Fetch {
+            name: reference["name"].as_str().unwrap_or_default().to_owned(),
+            subject: referred_subject(referrer, reference["subject"].as_str().unwrap_or_default()),
+            version: reference["version"].as_i64().unwrap_or(-1),
+        })
+        .collect()
 }

@@ -103,9 +103,9 @@ impl Readers {
         style: Style,
     ) -> Result<Decoded, Refusal> {
         let frame = Frame::read(header, data)?;
-        let unknown =
-            || Refusal::invalid(format!("the schema {} was not fetched", id_text(frame.id)));
-        let reader = self.get((topic, part), frame.id).ok_or_else(unknown)?;
+        let reader = self.get((topic, part), frame.id).ok_or_else(|| {
+            Refusal::invalid(format!("the schema {} was not fetched", id_text(frame.id)))
+        })?;
         let Reader { schema, qualified_subject } = reader.as_ref().map_err(Refusal::clone)?;
 
         let (indexes, payload) = frame.payload(schema.format())?;

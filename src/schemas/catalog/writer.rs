@@ -149,8 +149,10 @@ impl<S: Source> Catalog<S> {
         };
 
         refuse_rules(&stored)?;
-        let id = stored["id"].as_i64().and_then(|id| i32::try_from(id).ok());
-        let id = id.ok_or_else(|| Refusal::invalid("the registry's answer has no id"))?;
+        let id = stored["id"]
+            .as_i64()
+            .and_then(|id| i32::try_from(id).ok())
+            .ok_or_else(|| Refusal::invalid("the registry's answer has no id"))?;
         Ok(Writer { id, subject, version: stored["version"].as_i64(), schema, indexes })
     }
 
@@ -199,8 +201,9 @@ impl<S: Source> Catalog<S> {
 /// The index path of the Protobuf message with this full name; empty without a name.
 fn indexes_in(schema: &Schema, message: Option<&str>) -> Result<Vec<i32>, Refusal> {
     let Some(name) = message else { return Ok(Vec::new()) };
-    let missing = || Refusal::invalid(format!("the schema has no message {name}"));
-    schema.message_indexes(name).ok_or_else(missing)
+    schema
+        .message_indexes(name)
+        .ok_or_else(|| Refusal::invalid(format!("the schema has no message {name}")))
 }
 
 /// Fails if the schema has an enabled rule that a writer would have to run.

@@ -207,11 +207,13 @@ impl Printer {
     }
 
     fn reserved(&mut self, entries: &[Reserved]) {
-        let text = |entry: &Reserved| match entry {
-            Reserved::Numbers(numbers) => range(*numbers),
-            Reserved::Name(name) => quoted(name),
-        };
-        let entries: Vec<String> = entries.iter().map(text).collect();
+        let entries: Vec<String> = entries
+            .iter()
+            .map(|entry| match entry {
+                Reserved::Numbers(numbers) => range(*numbers),
+                Reserved::Name(name) => quoted(name),
+            })
+            .collect();
         self.put(&format!("reserved {};\n", entries.join(", ")));
     }
 
@@ -366,10 +368,12 @@ fn quoted(text: &str) -> String {
 
 /// Bytes with the escapes of C, as texts and descriptors have the default of a field.
 pub(super) fn escaped_bytes(bytes: &[u8]) -> String {
-    let escape = |byte: &u8| match byte {
-        b'\\' | b'\'' | b'"' => format!("\\{}", char::from(*byte)),
-        b' '..=b'~' => char::from(*byte).to_string(),
-        _ => format!("\\{byte:03o}"),
-    };
-    bytes.iter().map(escape).collect()
+    bytes
+        .iter()
+        .map(|byte| match byte {
+            b'\\' | b'\'' | b'"' => format!("\\{}", char::from(*byte)),
+            b' '..=b'~' => char::from(*byte).to_string(),
+            _ => format!("\\{byte:03o}"),
+        })
+        .collect()
 }

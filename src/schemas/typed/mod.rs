@@ -71,13 +71,12 @@ impl Shape {
             Self::Meant(meaning, _) => Self::Scalar(meaning.scalar()),
             Self::List(element) => Self::List(element.plain(is_stored).into()),
             Self::Map(key, value) => Self::Map(*key, value.plain(is_stored).into()),
-            Self::Struct(members) => {
-                let plain = |member: &Member| Member {
-                    shape: member.shape.plain(is_stored),
-                    ..member.clone()
-                };
-                Self::Struct(members.iter().map(plain).collect())
-            }
+            Self::Struct(members) => Self::Struct(
+                members
+                    .iter()
+                    .map(|member| Member { shape: member.shape.plain(is_stored), ..member.clone() })
+                    .collect(),
+            ),
             Self::Scalar(_) | Self::Json => self.clone(),
         }
     }
