@@ -79,13 +79,17 @@ fn check(given: &Given) -> Result<(), Stop> {
 
 /// The type and the name of each principal given by an option.
 fn principals(given: &Given, option: &str) -> Result<Vec<(String, String)>, Exception> {
-    let principal = |text: &str| match text.trim().split_once(':') {
-        Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
-        _ => {
-            Err(Exception::plain(format!("{} is not a principal such as User:alice", text.trim())))
-        }
-    };
-    given.values(option).into_iter().map(principal).collect()
+    given
+        .values(option)
+        .into_iter()
+        .map(|text| match text.trim().split_once(':') {
+            Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
+            _ => Err(Exception::plain(format!(
+                "{} is not a principal such as User:alice",
+                text.trim()
+            ))),
+        })
+        .collect()
 }
 
 fn format_principals(principals: &[(String, String)]) -> String {

@@ -131,10 +131,12 @@ async fn send_round(
 ) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
     if let Err(error) = topics::refresh(cluster, pending.keys()).await {
         let why = error.to_string();
-        let failed = |topic_partition: &TopicPartition| {
-            (topic_partition.clone(), Err(ClientError::Timeout(why.clone())))
-        };
-        return pending.keys().map(failed).collect();
+        return pending
+            .keys()
+            .map(|topic_partition| {
+                (topic_partition.clone(), Err(ClientError::Timeout(why.clone())))
+            })
+            .collect();
     }
 
     let mut outcomes = Vec::new();

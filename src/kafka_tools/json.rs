@@ -33,8 +33,8 @@ pub(super) fn field<T>(
     name: &str,
     decode: impl Fn(&Value) -> Result<T, Exception>,
 ) -> Result<T, Exception> {
-    let missing = || Exception::plain(format!("\"{name}\" is missing"));
-    let value = optional(object, name)?.ok_or_else(missing)?;
+    let value = optional(object, name)?
+        .ok_or_else(|| Exception::plain(format!("\"{name}\" is missing")))?;
     decode(value).map_err(|thrown| Exception::plain(format!("\"{name}\": {}", thrown.message)))
 }
 
@@ -61,11 +61,13 @@ fn list<T>(
     decode: impl Fn(&Value) -> Result<T, Exception>,
 ) -> Result<Vec<T>, Exception> {
     let elements = value.as_array().ok_or_else(|| unexpected_type("a list in [ ]", value))?;
-    let numbered = |(number, element): (usize, _)| {
-        decode(element)
-            .map_err(|thrown| Exception::plain(format!("entry {number}: {}", thrown.message)))
-    };
-    (1..).zip(elements).map(numbered).collect()
+    (1..)
+        .zip(elements)
+        .map(|(number, element)| {
+            decode(element)
+                .map_err(|thrown| Exception::plain(format!("entry {number}: {}", thrown.message)))
+        })
+        .collect()
 }
 
 pub(super) fn text(value: &Value) -> Result<String, Exception> {

@@ -60,9 +60,10 @@ fn brokers(asked: &[&str], existing: &[NodeId]) -> Result<Vec<NodeId>, Exception
     if asked.is_empty() {
         return Ok(existing.to_vec());
     }
-    let number =
-        |text: &&str| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text));
-    let asked = asked.iter().map(number).collect::<Result<Vec<NodeId>, _>>()?;
+    let asked = asked
+        .iter()
+        .map(|text| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text)))
+        .collect::<Result<Vec<NodeId>, _>>()?;
     let missing: Vec<_> = asked.iter().copied().filter(|id| !existing.contains(id)).collect();
     if missing.is_empty() {
         return Ok(asked);

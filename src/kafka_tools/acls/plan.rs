@@ -260,14 +260,17 @@ fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<E
 
 /// The principals given by an option.
 pub(super) fn principals(given: &Given, option: &str) -> Result<BTreeSet<String>, Exception> {
-    let parse = |text: &str| {
-        let text = text.trim();
-        if text.contains(':') {
-            return Ok(text.to_owned());
-        }
-        Err(Exception::plain(format!("{text} is not a principal such as User:alice")))
-    };
-    given.values(option).into_iter().map(parse).collect()
+    given
+        .values(option)
+        .into_iter()
+        .map(|text| {
+            let text = text.trim();
+            if text.contains(':') {
+                return Ok(text.to_owned());
+            }
+            Err(Exception::plain(format!("{text} is not a principal such as User:alice")))
+        })
+        .collect()
 }
 
 /// The kind of pattern given by `--resource-pattern-type`.

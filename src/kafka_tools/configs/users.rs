@@ -199,18 +199,21 @@ fn parse_credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str
 
 /// Fetches the quotas of exactly the entities that the options name.
 async fn fetch_quotas(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota>, Exception> {
-    let component = |(kind, name): &(Kind, Option<String>)| ComponentData {
-        entity_type: entity_type(*kind).to_owned(),
-        // An empty name is the default entity; no name matches every entity.
-        match_type: match name.as_deref() {
-            Some("") => MATCH_DEFAULT,
-            Some(_) => MATCH_EXACT,
-            None => MATCH_ANY,
-        },
-        r#match: name.clone().filter(|name| !name.is_empty()),
-        ..Default::default()
-    };
-    let components = options.entities.iter().map(component).collect();
+    let components = options
+        .entities
+        .iter()
+        .map(|(kind, name)| ComponentData {
+            entity_type: entity_type(*kind).to_owned(),
+            // An empty name is the default entity; no name matches every entity.
+            match_type: match name.as_deref() {
+                Some("") => MATCH_DEFAULT,
+                Some(_) => MATCH_EXACT,
+                None => MATCH_ANY,
+            },
+            r#match: name.clone().filter(|name| !name.is_empty()),
+            ..Default::default()
+        })
+        .collect();
     let request = DescribeClientQuotasRequest { components, strict: true, ..Default::default() };
     quotas::describe(cluster, &request).await.map_err(Exception::from)
 }
@@ -270,8 +273,10 @@ async fn describe_credentials(
     user: Option<&str>,
     mut described: Option<&mut Vec<Value>>,
 ) -> Result<(), Exception> {
-    let named = |name: &str| UserName { name: name.to_owned(), ..Default::default() };
-    let users = user.into_iter().map(named).collect();
+    let users = user
+        .into_iter()
+        .map(|name| UserName { name: name.to_owned(), ..Default::default() })
+        .collect();
     let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
 
     for result in cluster.call(&request).await.map_err(Exception::from)?.results {

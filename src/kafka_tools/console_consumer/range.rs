@@ -235,12 +235,13 @@ async fn offsets_at(
     let times = places.iter().map(|place| (place.clone(), time)).collect_map();
     let mut topics: Vec<_> = places.iter().map(|place| place.topic.clone()).collect();
     topics.dedup();
-    let attempt = async |cluster: &mut Cluster| {
-        cluster.metadata(Some(&topics), false).await?;
-        let listed = offsets::list_offsets(cluster, &times, isolation).await?;
-        listed.into_iter().map(|(place, offset)| Ok((place, offset?))).collect()
-    };
-    cluster.retry(attempt).await
+    cluster
+        .retry(async |cluster: &mut Cluster| {
+            cluster.metadata(Some(&topics), false).await?;
+            let listed = offsets::list_offsets(cluster, &times, isolation).await?;
+            listed.into_iter().map(|(place, offset)| Ok((place, offset?))).collect()
+        })
+        .await
 }
 
 /// Waits until the consumer has its partitions, and moves it to `starts`.

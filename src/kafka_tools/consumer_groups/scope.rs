@@ -25,12 +25,13 @@ fn parse(text: &str) -> Result<(String, Option<Vec<PartitionId>>), Failure> {
         let what = format!("'{text}' is neither TOPIC nor TOPIC:PARTITIONS");
         return Err(Failure::Usage(what));
     }
-    let number = |number: &str| {
-        let what = format!("Invalid partition '{number}' specified in topic arg '{text}''");
-        java::parse_integer(number).ok_or(Failure::Usage(what))
-    };
-    let partitions: Result<Vec<_>, _> =
-        java::split(partitions, ',').into_iter().map(number).collect();
+    let partitions: Result<Vec<_>, _> = java::split(partitions, ',')
+        .into_iter()
+        .map(|number| {
+            let what = format!("Invalid partition '{number}' specified in topic arg '{text}''");
+            java::parse_integer(number).ok_or(Failure::Usage(what))
+        })
+        .collect();
     Ok((topic.to_owned(), Some(partitions?)))
 }
 
@@ -68,8 +69,8 @@ pub(crate) async fn existing_partitions(
     let class = exception_class(ErrorCode::UnknownTopicOrPartition);
     let mut topic_partitions = Vec::new();
     for (topic, partitions) in partitions(cluster, topics).await? {
-        let missing = || Exception::new(&class, ErrorCode::UnknownTopicOrPartition.message());
-        let partitions = partitions.ok_or_else(missing)?;
+        let partitions = partitions
+            .ok_or_else(|| Exception::new(&class, ErrorCode::UnknownTopicOrPartition.message()))?;
         topic_partitions
             .extend(partitions.into_iter().map(|index| TopicPartition::new(topic.clone(), index)));
     }

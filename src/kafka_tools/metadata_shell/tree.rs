@@ -199,8 +199,7 @@ fn supported(features: &SupportedFeatures) -> String {
 /// The registrations of brokers and controllers, formatted as Kafka's classes print themselves.
 fn cluster(image: &Image) -> Node {
     let brokers = image.cluster.brokers.values().map(|broker| {
-        let rack = broker.rack.as_ref();
-        let rack = rack.map_or("Optional.empty".to_owned(), |rack| format!("Optional[{rack}]"));
+        let rack = broker.rack.as_ref().map_or("Optional.empty".to_owned(), |rack| format!("Optional[{rack}]"));
         let cordoned: &[Uuid] = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
         let text = format!(
             "BrokerRegistration(id={}, epoch={}, incarnationId={}, listeners={}, supportedFeatures={}, rack={rack}, \

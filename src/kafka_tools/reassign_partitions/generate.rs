@@ -43,10 +43,10 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
 }
 
 fn parse_brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
-    let number =
-        |text: &str| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text));
-    let brokers =
-        java::split(list, ',').into_iter().map(number).collect::<Result<Vec<NodeId>, _>>()?;
+    let brokers = java::split(list, ',')
+        .into_iter()
+        .map(|text| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text)))
+        .collect::<Result<Vec<NodeId>, _>>()?;
     match tool::duplicates(&brokers) {
         twice if twice.is_empty() => Ok(brokers),
         twice => Err(Exception::plain(format!(

@@ -68,13 +68,15 @@ async fn ensure_no_streams_member(
 
 /// Removes `members` from the group, on their behalf.
 async fn remove(cluster: &mut Cluster, group: &str, members: &[Member]) -> Result<(), ClientError> {
-    let identity = |member: &Member| MemberIdentity {
-        member_id: member.id.clone(),
-        group_instance_id: member.instance_id.clone(),
-        reason: Some("the application is being reset".to_owned()),
-        ..Default::default()
-    };
-    let members = members.iter().map(identity).collect();
+    let members = members
+        .iter()
+        .map(|member| MemberIdentity {
+            member_id: member.id.clone(),
+            group_instance_id: member.instance_id.clone(),
+            reason: Some("the application is being reset".to_owned()),
+            ..Default::default()
+        })
+        .collect();
     let request = LeaveGroupRequest { group_id: group.to_owned(), members, ..Default::default() };
     let answer = cluster.group_coordinator(group).await?.ask(&request).await?;
 

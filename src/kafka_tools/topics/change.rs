@@ -93,8 +93,10 @@ fn parse_assignment(text: &str) -> Result<Assignment, Exception> {
     for (partition, text) in java::split(text, ',').into_iter().enumerate() {
         let mut brokers = Vec::new();
         for broker in java::split(text, ':').into_iter().map(str::trim) {
-            let wrong = || Exception::not_a_number(broker);
-            brokers.push(java::parse_integer::<NodeId>(broker).ok_or_else(wrong)?);
+            brokers.push(
+                java::parse_integer::<NodeId>(broker)
+                    .ok_or_else(|| Exception::not_a_number(broker))?,
+            );
         }
         let twice = joined(duplicates(&brokers));
         if !twice.is_empty() {

@@ -125,11 +125,13 @@ async fn list(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Resu
     let listed = list_transactions(cluster, &request)
         .await
         .map_err(|error| failed("Failed to list transactions", error))?;
-    let row = |(id, state): (NodeId, list_transactions::TransactionState)| {
-        let producer = state.producer_id.to_string();
-        vec![state.transactional_id, id.to_string(), producer, state.transaction_state]
-    };
-    let rows: Vec<_> = listed.into_iter().map(row).collect();
+    let rows: Vec<_> = listed
+        .into_iter()
+        .map(|(id, state)| {
+            let producer = state.producer_id.to_string();
+            vec![state.transactional_id, id.to_string(), producer, state.transaction_state]
+        })
+        .collect();
     let headers = ["TransactionalId", "Coordinator", "ProducerId", "TransactionState"];
     say(&tool::table(&headers, &rows));
     Ok(())
