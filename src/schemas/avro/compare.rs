@@ -22,15 +22,18 @@ fn pair(reader: Id, writer: Id) -> Pair {
 }
 
 impl Rules<'_> {
-    /// Judges whether one type of the reader can read one type of the writer.
+    /// Judges whether one type of the reader can read one type of the writer. `run.refuse` records a
+    /// reason against that, and `run.require` makes the verdict depend on a nested pair of types.
     fn judge(&self, ids: Pair, run: &mut Comparison) {
         let reader = &self.readers[ids.reader];
         let writer = &self.writers[ids.writer];
         if reader.keyword() == writer.keyword() {
             check_names(reader, writer, run);
         }
+
         match (&reader.kind, &writer.kind) {
             (Kind::Union(branches), _) => self.union(branches, ids.writer, run),
+            // The writer may have used any of its branches, so the reader must read each.
             (_, Kind::Union(branches)) => {
                 for (position, branch) in branches.iter().enumerate() {
                     run.require(pair(ids.reader, *branch), || format!("/{position}"));
@@ -74,6 +77,7 @@ impl Rules<'_> {
             }
         }
 
+        // A writer type that is no union counts as a union with one branch.
         let (written, is_union) = match &self.writers[writer].kind {
             Kind::Union(ids) => (ids.as_slice(), true),
             _ => (std::slice::from_ref(&writer), false),
@@ -82,6 +86,7 @@ impl Rules<'_> {
             let writer = &self.writers[*id];
             run.spend_on(writer.label());
             let full = writer.name.as_ref().map(|name| name.full.as_str());
+            // The simple name finds a branch of that name, and the full name a branch with that alias.
             let keys = [full.map(|full| split_name(full).1), full];
             let candidates = keys.iter().filter_map(|key| by_name.get(key)).flatten();
             if run.first_fit(candidates.clone().map(|branch| pair(*branch, *id))).is_some() {
@@ -93,8 +98,10 @@ impl Rules<'_> {
                 format!("reader union lacking writer type: {}", writer.keyword().to_uppercase());
             run.refuse("MISSING_UNION_BRANCH", &path, &detail);
             // Java stops here. But if a branch of that name exists, the user needs to know why it is incompatible.
-            let is_alike = |branch: &&Id| self.readers[**branch].keyword() == writer.keyword();
-            if let Some(branch) = candidates.into_iter().find(is_alike) {
+            let same_kind = candidates
+                .into_iter()
+                .find(|branch| self.readers[**branch].keyword() == writer.keyword());
+            if let Some(branch) = same_kind {
                 run.require(pair(*branch, *id), || path);
             }
         }
@@ -163,7 +170,8 @@ fn check_symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
 }
 
 /// Words a finding in the shape of Confluent's messages. Each kind has two pieces of advice: for a
-/// new schema that is the reader, and for one that is the writer.
+/// new schema that is the reader, and for one that is the writer. `READER`, `WRITER` and `ADVICE` are
+/// placeholders, which are filled in once it is known which schema is the new one.
 fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let (problem, advice) = match kind {

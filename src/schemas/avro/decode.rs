@@ -48,6 +48,7 @@ fn cut_off() -> Mismatch {
 impl<'a> Decoder<'a> {
     /// Decodes the next value, which has the type `id` and is nested `depth` levels deep.
     pub(super) fn value(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
+        // Even a value of no bytes costs memory, so each is charged to the budget.
         self.budget.spend(64)?;
         if depth > VALUE_DEPTH_MAX {
             return Err(Mismatch::fatal(format!(
@@ -72,14 +73,15 @@ impl<'a> Decoder<'a> {
                 if self.form == Form::Readable || branch.is(Primitive::Null) {
                     return self.value(id, depth);
                 }
+                // Avro's JSON encoding wraps any branch but null in an object that names its type.
                 let entry = (self.key(branch.label())?, self.value(id, depth + 1)?);
                 Ok(Value::Object(Map::from_iter([entry])))
             }
         }
     }
 
-    /// Decodes the next value of a primitive type. In the readable form, `logical` shapes the
-    /// result.
+    /// Decodes the next value of a primitive type. In the readable form, the logical type `logical`
+    /// turns a number into a date or a time, and bytes into a decimal.
     pub(super) fn primitive(
         &mut self,
         primitive: Primitive,

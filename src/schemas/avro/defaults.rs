@@ -50,6 +50,7 @@ impl Checker<'_> {
         if self.steps > STEPS_MAX || depth > VALUE_DEPTH_MAX {
             return None;
         }
+
         let types = self.types;
         match (&types[id].kind, value) {
             (Kind::Primitive(primitive), _) => Some(is_primitive(*primitive, value)),
@@ -61,6 +62,7 @@ impl Checker<'_> {
                 self.all_fit(entries.iter().map(|(_, value)| (*id, Some(value))), depth)
             }
             (Kind::Record(record), Json::Object(entries)) => {
+                // Looking up the keys counts as work too.
                 self.steps += entries.iter().map(|(key, _)| 1 + key.len() / 32).sum::<usize>();
                 let given: HashMap<usize, &Json> = entries
                     .iter()
@@ -73,6 +75,7 @@ impl Checker<'_> {
                 self.all_fit(fields, depth)
             }
             (Kind::Union(branches), _) => {
+                // As in Java, the default may fit any branch, not only the first.
                 for branch in branches {
                     if self.fits(*branch, value, depth)? {
                         return Some(true);

@@ -75,6 +75,7 @@ impl Encoder<'_> {
         match (&types[id].kind, value) {
             (Kind::Union(branches), _) => self.union(branches, value, depth),
             (Kind::Record(record), Value::Object(values)) => self.record(record, values, depth + 1),
+            // An array or a map is written as one block, and then the count 0 that ends it.
             (Kind::Array(id), Value::Array(items)) => {
                 self.begin_block(items.len());
                 for (index, item) in items.iter().enumerate() {
@@ -100,29 +101,31 @@ impl Encoder<'_> {
 
     /// Encodes `value` as a primitive, a fixed or an enum type. Any other type is a mismatch.
     fn scalar(&mut self, value_type: &Type, value: &Value) -> Result<(), Mismatch> {
-        let wrong = || expected(value_type, value);
+        let wrong_type = || expected(value_type, value);
         match (&value_type.kind, value) {
             (Kind::Primitive(Primitive::Null), Value::Null) => {}
             (Kind::Primitive(Primitive::Boolean), Value::Bool(value)) => {
                 self.out.push((*value).into())
             }
             (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
-                let readable = || value_type.logical?.read_number(value.as_str()?);
-                let number = integer(value).or_else(readable).ok_or_else(wrong)?;
+                // A date or a time may also be given as a text.
+                let number = integer(value)
+                    .or_else(|| value_type.logical?.read_number(value.as_str()?))
+                    .ok_or_else(wrong_type)?;
                 if value_type.is(Primitive::Int) && i32::try_from(number).is_err() {
                     return Err(Mismatch::new("the number is too large for an int"));
                 }
                 write_zigzag(number, self.out);
             }
             (Kind::Primitive(Primitive::Float), _) => {
-                let number = double_in(value).ok_or_else(wrong)?;
+                let number = double_in(value).ok_or_else(wrong_type)?;
                 if number.is_finite() && (number as f32).is_infinite() {
                     return Err(Mismatch::new("the number is too large for a float"));
                 }
                 self.out.extend((number as f32).to_le_bytes());
             }
             (Kind::Primitive(Primitive::Double), _) => {
-                self.out.extend(double_in(value).ok_or_else(wrong)?.to_le_bytes());
+                self.out.extend(double_in(value).ok_or_else(wrong_type)?.to_le_bytes());
             }
             (Kind::Primitive(Primitive::String), Value::String(text)) => {
                 self.write_with_length(text.as_bytes())
@@ -151,7 +154,7 @@ impl Encoder<'_> {
                 })?;
                 write_zigzag(*position as i64, self.out);
             }
-            _ => return Err(wrong()),
+            _ => return Err(wrong_type()),
         }
         Ok(())
     }
@@ -183,6 +186,7 @@ impl Encoder<'_> {
         values: &Map<String, Value>,
         depth: usize,
     ) -> Result<(), Mismatch> {
+        // Refuse unknown keys first. Only a default in the schema may have them.
         for key in values.keys() {
             self.spend(8 + key.len())?;
             if !self.is_default && record.field(key).is_none() {
@@ -216,9 +220,11 @@ impl Encoder<'_> {
         result.map_err(|error| error.within(&field.name))
     }
 
-    /// Encodes a union value with the branch that its JSON wrapper names, or else the first branch that fits.
+    /// Encodes a value of a union: the index of a branch, then the value. Tries first the branch that a
+    /// wrapper such as `{"int": 1}` names, and then the value as it is with each branch in turn.
     fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
+        // An object with one key is a wrapper if that key names a branch.
         let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
         let wrapped = wrapper.and_then(|wrapper| wrapper.iter().next());
         self.spend(branches.len() * (2 + wrapped.map_or(0, |(label, _)| label.len() / 32)))?;
@@ -228,13 +234,14 @@ impl Encoder<'_> {
         });
 
         // Float branches are tried last: a float would round a number that a later branch keeps exactly.
-        let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(|&position| {
+        let (floats, others): (Vec<_>, Vec<_>) = (0..branches.len()).partition(|&position| {
             !self.is_default && types[branches[position]].is(Primitive::Float)
         });
-        let bare = early.into_iter().chain(late).map(|position| (position, value));
+        let bare = others.into_iter().chain(floats).map(|position| (position, value));
 
+        // Encode each attempt straight into the output, and take it back if it fails.
         let start = self.out.len();
-        let mut best = None::<Mismatch>;
+        let mut likeliest_error = None::<Mismatch>;
         for (attempt, (position, value)) in wrapped.into_iter().chain(bare).enumerate() {
             write_zigzag(position as i64, self.out);
             let Err(error) = self.value(branches[position], value, depth) else { return Ok(()) };
@@ -248,11 +255,11 @@ impl Encoder<'_> {
             // value.
             let is_only = branches.len() == 2 && types[branches[1 - position]].is(Primitive::Null);
             let is_meant = is_only || (attempt == 0 && wrapped.is_some()) || error.depth() > 0;
-            if is_meant && best.is_none() {
-                best = Some(error);
+            if is_meant && likeliest_error.is_none() {
+                likeliest_error = Some(error);
             }
         }
-        Err(best.unwrap_or_else(|| self.no_branch(branches, value)))
+        Err(likeliest_error.unwrap_or_else(|| self.no_branch(branches, value)))
     }
 
     fn no_branch(&self, branches: &[Id], value: &Value) -> Mismatch {

@@ -35,7 +35,8 @@ pub(crate) enum Logical {
 }
 
 impl Logical {
-    /// Parses the logical type. As in Avro, one that is unknown or does not match the stored type is ignored.
+    /// Parses the `logicalType` of the schema `json`, whose stored type is `kind`. As in Avro, a logical
+    /// type that is unknown or does not match the stored type is ignored, which gives `None`.
     pub(super) fn parse(json: &Json, kind: &Kind) -> Option<Self> {
         use Primitive::{Bytes, Int, Long, String};
         let name = json.get("logicalType")?.as_str()?;
@@ -43,13 +44,17 @@ impl Logical {
             ("decimal", Kind::Primitive(Bytes) | Kind::Fixed(_)) => {
                 let precision = json.get("precision")?.as_integer::<u32>()?;
                 let scale = json.get("scale").map_or(Some(0), Json::as_integer)?;
+                // A fixed type limits the digits to those that fit into its bits, less one for the sign.
                 let precision_max = match kind {
                     Kind::Fixed(size) => 2_f64.log10() * (8.0 * *size as f64 - 1.0),
                     _ => f64::from(i32::MAX),
                 };
                 let is_valid =
                     precision > 0 && scale <= precision && f64::from(precision) <= precision_max;
-                is_valid.then_some(Self::Decimal { precision, scale })?
+                if !is_valid {
+                    return None;
+                }
+                Self::Decimal { precision, scale }
             }
             ("date", Kind::Primitive(Int)) => Self::Date,
             ("time-millis", Kind::Primitive(Int)) => Self::Time { digits: 3 },
@@ -142,7 +147,8 @@ impl Logical {
             (Self::Decimal { precision, scale }, Value::Number(number)) => {
                 (precision, scale, number.to_string())
             }
-            // In Avro's JSON a string holds a decimal's bytes. It is read as a number only if those don't fit.
+            // In Avro's JSON a string holds a decimal's bytes. It is read as digits only if, taken as
+            // bytes, it would have the wrong size or exceed the precision.
             (Self::Decimal { precision, scale }, Value::String(text))
                 if size.is_some_and(|size| size != text.len())
                     || !unscaled(text.as_bytes())
@@ -185,8 +191,9 @@ pub(crate) fn has_room(unscaled: i128, precision: u32) -> bool {
 /// A big-endian number in two's complement, if it has at most 38 digits.
 pub(crate) fn unscaled(bytes: &[u8]) -> Option<i128> {
     let (first, rest) = bytes.split_first()?;
-    let append = |number: i128, byte: &u8| Some(number.checked_mul(256)? + i128::from(*byte));
-    rest.iter().try_fold(i128::from(*first as i8), append)
+    rest.iter().try_fold(i128::from(*first as i8), |number, byte| {
+        Some(number.checked_mul(256)? + i128::from(*byte))
+    })
 }
 
 fn show_time(number: i64, digits: u32) -> Option<String> {

@@ -1,4 +1,10 @@
-//! Masks Avro: copies the bytes between hidden fields, which get null where that is allowed, and else an empty value.
+//! Masks Avro records: replaces the values of *hidden* fields, which have a tag such as `PII` that
+//! the reader may not see. [`crate::masking`] gives the overview.
+//!
+//! Avro's encoding cannot leave a field out. So a hidden field gets a *blank* (null if its type
+//! allows that, else an empty value) or a *pseudonym* (a keyed hash of its value). A schema is
+//! compiled once into an [`AvroPlan`], which tells how to skip over each type. Running the plan
+//! decodes nothing: it copies the bytes between the hidden fields.
 
 use std::collections::HashSet;
 
@@ -10,7 +16,7 @@ use crate::masking::lineage::{Field, Outline, Place, Record};
 use crate::masking::numbered::Numbered;
 use crate::masking::{Approval, CUT_OFF, Hidden, Misfit, Outcome, Output, TOO_DEEP, Work};
 
-/// The value for `uuid`, whose readers refuse an empty string.
+/// The blank of a `uuid`, whose readers refuse an empty string. `\x48` is its length as a varint.
 const NIL_UUID: &[u8] = b"\x4800000000-0000-0000-0000-000000000000";
 
 /// How to read over the binary encoding of a type. The ids are indexes into `AvroPlan::steps`.
@@ -42,38 +48,44 @@ pub(crate) struct AvroPlan {
 }
 
 impl AvroSchema {
-    /// Returns the outline of this schema: a record for each type, at the type's id, and a last one
-    /// whose only field is the whole value.
+    /// Reduces this schema to its named types, their fields and their hidden tags, which is the form in
+    /// which versions are compared. Each type has an entry at the index of its id, empty if the type
+    /// has no name. A last entry has one field, which stands for the whole value.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
-        let with_type = |id, mut field: Field| {
-            self.describe(id, hidden, &mut field);
-            field
-        };
-        let records = self.types.iter().map(|avro_type| {
-            let Some(name) = &avro_type.name else { return Record::default() };
-            let names = [&name.full].into_iter().chain(&name.aliases).cloned().collect();
-            let named = Record {
-                names,
+        let mut records = Vec::new();
+        for avro_type in &self.types {
+            let Some(name) = &avro_type.name else {
+                records.push(Record::default());
+                continue;
+            };
+            let mut entry = Record {
+                names: [&name.full].into_iter().chain(&name.aliases).cloned().collect(),
                 is_tagged: hidden.is_among(&avro_type.properties),
                 ..Record::default()
             };
-            let Kind::Record(record) = &avro_type.kind else {
-                return Record { is_leaf: true, ..named };
-            };
-            let fields = record.fields.iter().map(|field| {
-                let names = [&field.name].into_iter().chain(&field.aliases).cloned().collect();
-                let is_tagged = hidden.is_among(&field.properties);
-                with_type(field.id, Field { names, is_tagged, ..Field::default() })
-            });
-            Record { fields: fields.collect(), ..named }
-        });
 
-        let whole =
-            Record { fields: vec![with_type(self.root, Field::default())], ..Record::default() };
-        Outline(records.chain([whole]).collect())
+            if let Kind::Record(record) = &avro_type.kind {
+                for field in &record.fields {
+                    let names = [&field.name].into_iter().chain(&field.aliases).cloned().collect();
+                    let is_tagged = hidden.is_among(&field.properties);
+                    let mut outlined = Field { names, is_tagged, ..Field::default() };
+                    self.describe(field.id, hidden, &mut outlined);
+                    entry.fields.push(outlined);
+                }
+            } else {
+                entry.is_leaf = true;
+            }
+            records.push(entry);
+        }
+
+        let mut whole_value = Field::default();
+        self.describe(self.root, hidden, &mut whole_value);
+        records.push(Record { fields: vec![whole_value], ..Record::default() });
+        Outline(records)
     }
 
-    /// Notes in `field` the named types that a type holds, and the tags of the other types in it.
+    /// Adds to `field` the named types that occur in its type `id`, looking through arrays, maps and
+    /// unions. A hidden tag on an unnamed type on the way counts as a tag on the field.
     fn describe(&self, id: Id, hidden: Hidden<'_>, field: &mut Field) {
         match &self.types[id].kind {
             Kind::Record(_) | Kind::Enum(_) | Kind::Fixed(_) => return field.holds.push(id),
@@ -88,11 +100,11 @@ impl AvroSchema {
         field.is_tagged |= hidden.is_among(&self.types[id].properties);
     }
 
-    /// Compiles the plan that blanks the fields in `hidden`, and those that `approval` does not
-    /// list.
+    /// Compiles the plan that replaces the fields in `hidden`, and those that the topic's list of
+    /// approved fields, `approval`, leaves out.
     ///
-    /// `without` has, for each tag with pseudonyms, the fields that the other tags hide. A field
-    /// that only such a tag hides gets pseudonyms instead, if its type allows that.
+    /// `without` has, for each tag with pseudonyms, the fields that would still be hidden without that
+    /// tag. A field that is hidden by such a tag alone gets pseudonyms, if its type allows that.
     pub(crate) fn plan(
         &self,
         hidden: &HashSet<Place>,
@@ -100,58 +112,31 @@ impl AvroSchema {
         approval: &Approval,
         work: &mut Work,
     ) -> Result<AvroPlan, SchemaError> {
-        let mut steps = Vec::new();
-        let mut bytes = 0;
-        // A type gets a step for each approval under which it occurs. `states` numbers these pairs.
-        let mut states = Numbered::new(Vec::new());
-        let mut member = |states: &mut Numbered<_>, place: Place, id: Id, approval: Approval| {
-            work.spend(16 + approval.cost())?;
-            let is_approved =
-                approval.is_listed() || (!approval.is_empty() && self.holds_only_records(id));
-            let is_hidden = !is_approved || hidden.contains(&place);
-            let mut blank = Vec::new();
-            if is_hidden && !self.put_empty(id, &mut Vec::new(), &mut blank, work)? {
-                return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
-            }
-            bytes += 64 + size_of::<Member>() + blank.len();
-
-            let pseudonym = without.iter().position(|hidden| !hidden.contains(&place));
-            let may_be_hashed =
-                pseudonym.is_some() && is_hidden && is_approved && self.can_be_hashed(id);
-            Ok(Member {
-                id: states.number((id, if is_hidden { Approval::All } else { approval })),
-                blank: is_hidden.then(|| blank.into()),
-                pseudonym: if may_be_hashed { pseudonym } else { None },
-            })
+        let mut compiler = Compiler {
+            schema: self,
+            hidden,
+            without,
+            work,
+            states: Numbered::new(Vec::new()),
+            bytes: 0,
         };
+        // The whole value is the only field of the outline's last entry.
+        let whole_value = compiler.member((self.types.len(), 0), self.root, approval.clone())?;
 
-        let whole = member(&mut states, (self.types.len(), 0), self.root, approval.clone())?;
-        while let Some((id, approval)) = states.values.get(steps.len()).cloned() {
-            let mut inner = |id: &Id| states.number((*id, approval.clone()));
-            steps.push(match &self.types[id].kind {
-                Kind::Primitive(Primitive::Null) => Step::Fixed(0),
-                Kind::Primitive(Primitive::Boolean) => Step::Fixed(1),
-                Kind::Primitive(Primitive::Float) => Step::Fixed(4),
-                Kind::Primitive(Primitive::Double) => Step::Fixed(8),
-                Kind::Primitive(Primitive::Int | Primitive::Long) | Kind::Enum(_) => Step::Number,
-                Kind::Primitive(Primitive::Bytes | Primitive::String) => Step::Bytes,
-                Kind::Fixed(size) => Step::Fixed(*size),
-                Kind::Array(items) => Step::Array(inner(items)),
-                Kind::Map(values) => Step::Map(inner(values)),
-                Kind::Union(branches) => Step::Union(branches.iter().map(inner).collect()),
-                Kind::Record(record) => {
-                    let fields = record.fields.iter().enumerate();
-                    let members = fields.map(|(index, field)| {
-                        member(&mut states, (id, index), field.id, approval.of(&field.name))
-                    });
-                    Step::Record(members.collect::<Result<_, _>>()?)
-                }
-            });
+        // Compiling a step numbers the types within it, which this loop then reaches in turn.
+        let mut steps = Vec::new();
+        while let Some((id, approval)) = compiler.states.values.get(steps.len()).cloned() {
+            steps.push(compiler.step(id, &approval)?);
         }
 
-        steps.push(Step::Record([whole].into()));
+        steps.push(Step::Record([whole_value].into()));
         let has_hidden = reaches_hidden(&steps);
-        Ok(AvroPlan { steps, has_hidden, is_bare_bytes: self.is_bare_bytes(), bytes })
+        Ok(AvroPlan {
+            steps,
+            has_hidden,
+            is_bare_bytes: self.is_bare_bytes(),
+            bytes: compiler.bytes,
+        })
     }
 
     /// Whether all data of a type lie in fields of records.
@@ -178,13 +163,13 @@ impl AvroSchema {
         }
     }
 
-    /// Appends the empty value of a type: null where a union allows it, else zero or nothing.
-    /// `open` has the records that are being written. Returns false if the value would contain one
-    /// of them again, and so have no end.
+    /// Appends the encoding of the type's empty value: null where a union allows it, else zero or
+    /// nothing. `enclosing` has the record types that are being written around it. Returns `false` if
+    /// the value would contain one of them again, and so have no end.
     fn put_empty(
         &self,
         id: Id,
-        open: &mut Vec<Id>,
+        enclosing: &mut Vec<Id>,
         out: &mut Vec<u8>,
         work: &mut Work,
     ) -> Result<bool, SchemaError> {
@@ -197,9 +182,10 @@ impl AvroSchema {
             (Kind::Primitive(Primitive::Float), _) => out.extend([0; 4]),
             (Kind::Primitive(Primitive::Double), _) => out.extend([0; 8]),
             (Kind::Primitive(Primitive::String), Some("uuid")) => out.extend(NIL_UUID),
-            // Java refuses a decimal without digits.
+            // Java refuses a decimal without digits, so these encode a zero of one byte.
             (Kind::Primitive(Primitive::Bytes), Some("decimal")) => out.extend([2, 0]),
             (Kind::Primitive(Primitive::Bytes), Some("big-decimal")) => out.extend([6, 2, 0, 0]),
+            // One zero byte encodes `false`, the number 0, and the length or count 0.
             (Kind::Primitive(_) | Kind::Array(_) | Kind::Map(_), _) => out.push(0),
             (Kind::Fixed(size), _) => {
                 work.spend(size.saturating_mul(4))?;
@@ -211,33 +197,102 @@ impl AvroSchema {
                 write_zigzag(default.map_or(0, |index| *index as i64), out);
             }
             (Kind::Union(branches), _) => {
+                // Try null first, then each branch in order, until one has a finite value.
                 work.spend(branches.len())?;
                 let null =
                     branches.iter().position(|branch| self.types[*branch].is(Primitive::Null));
                 let start = out.len();
                 for index in null.into_iter().chain(0..branches.len()) {
                     write_zigzag(index as i64, out);
-                    if self.put_empty(branches[index], open, out, work)? {
+                    if self.put_empty(branches[index], enclosing, out, work)? {
                         return Ok(true);
                     }
                     out.truncate(start);
                 }
                 return Ok(false);
             }
-            (Kind::Record(_), _) if open.len() > DEPTH_MAX || open.contains(&id) => {
+            (Kind::Record(_), _) if enclosing.len() > DEPTH_MAX || enclosing.contains(&id) => {
                 return Ok(false);
             }
             (Kind::Record(record), _) => {
-                open.push(id);
+                enclosing.push(id);
                 let mut is_finite = true;
                 for field in &record.fields {
-                    is_finite = is_finite && self.put_empty(field.id, open, out, work)?;
+                    is_finite = is_finite && self.put_empty(field.id, enclosing, out, work)?;
                 }
-                open.pop();
+                enclosing.pop();
                 return Ok(is_finite);
             }
         }
         Ok(true)
+    }
+}
+
+/// Compiles the steps of an [`AvroPlan`]. [`AvroSchema::plan`] explains `hidden` and `without`.
+struct Compiler<'a> {
+    schema: &'a AvroSchema,
+    hidden: &'a HashSet<Place>,
+    without: &'a [&'a HashSet<Place>],
+    work: &'a mut Work,
+    /// The type and the approval of each step. One type needs several steps if it is used in fields
+    /// of which different parts are approved.
+    states: Numbered<(Id, Approval)>,
+    /// The approximate memory of the plan.
+    bytes: usize,
+}
+
+impl Compiler<'_> {
+    /// Compiles the step that reads over a value of the type `id`.
+    fn step(&mut self, id: Id, approval: &Approval) -> Result<Step, SchemaError> {
+        let mut step_for = |id: &Id| self.states.number((*id, approval.clone()));
+        Ok(match &self.schema.types[id].kind {
+            Kind::Primitive(Primitive::Null) => Step::Fixed(0),
+            Kind::Primitive(Primitive::Boolean) => Step::Fixed(1),
+            Kind::Primitive(Primitive::Float) => Step::Fixed(4),
+            Kind::Primitive(Primitive::Double) => Step::Fixed(8),
+            Kind::Primitive(Primitive::Int | Primitive::Long) | Kind::Enum(_) => Step::Number,
+            Kind::Primitive(Primitive::Bytes | Primitive::String) => Step::Bytes,
+            Kind::Fixed(size) => Step::Fixed(*size),
+            Kind::Array(items) => Step::Array(step_for(items)),
+            Kind::Map(values) => Step::Map(step_for(values)),
+            Kind::Union(branches) => Step::Union(branches.iter().map(step_for).collect()),
+            Kind::Record(record) => {
+                let mut members = Vec::new();
+                for (index, field) in record.fields.iter().enumerate() {
+                    members.push(self.member((id, index), field.id, approval.of(&field.name))?);
+                }
+                Step::Record(members.into())
+            }
+        })
+    }
+
+    /// Decides whether the field at `place`, of the type `id`, is copied, blanked, or replaced by
+    /// pseudonyms. `approval` is the part of the topic's list that applies to this field.
+    fn member(&mut self, place: Place, id: Id, approval: Approval) -> Result<Member, SchemaError> {
+        self.work.spend(16 + approval.cost())?;
+
+        // A field that is not listed itself may lead to nested fields that are. It passes only if all
+        // its data lie in records, whose fields are then judged one by one.
+        let is_approved =
+            approval.is_listed() || (!approval.is_empty() && self.schema.holds_only_records(id));
+        let is_hidden = !is_approved || self.hidden.contains(&place);
+
+        let mut blank = Vec::new();
+        if is_hidden && !self.schema.put_empty(id, &mut Vec::new(), &mut blank, self.work)? {
+            return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
+        }
+        self.bytes += 64 + size_of::<Member>() + blank.len();
+
+        // Pseudonyms are those of the first tag without which the field would be shown.
+        let pseudonym = self.without.iter().position(|hidden| !hidden.contains(&place));
+        let may_be_hashed =
+            pseudonym.is_some() && is_hidden && is_approved && self.schema.can_be_hashed(id);
+        Ok(Member {
+            // A hidden value is replaced as a whole, so approvals within it do not matter.
+            id: self.states.number((id, if is_hidden { Approval::All } else { approval })),
+            blank: is_hidden.then(|| blank.into()),
+            pseudonym: if may_be_hashed { pseudonym } else { None },
+        })
     }
 }
 
@@ -265,6 +320,8 @@ impl AvroPlan {
     /// schema.
     pub(crate) fn run(&self, payload: &[u8], out: Output<'_>) -> Result<Outcome, Misfit> {
         let has_hidden = self.has_hidden;
+        // A schema that is just `bytes` has no length and no fields. If it is hidden, writing nothing
+        // makes the value empty.
         if self.is_bare_bytes {
             return Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: has_hidden });
         }
@@ -278,9 +335,11 @@ impl AvroPlan {
             values_left,
             has_lost: false,
         };
+        // The last step stands for the whole value.
         run.value::<true>(self.steps.len() - 1, 0)?;
 
-        // Avro has no names in its data. If another schema has written them, any field may have a hidden value.
+        // Bytes left over show that another schema wrote the record. Avro's data have no field names,
+        // so a hidden value may then lie in any field that was copied.
         if !run.rest.is_empty() {
             return Err("it is longer than its schema says");
         }
@@ -323,6 +382,7 @@ impl Run<'_, '_> {
     }
 
     /// Reads over a union, a record, an array or a map, and replaces the hidden fields of a record.
+    /// `SHOWN` is `false` within a hidden field, whose bytes are only skipped.
     fn nested<const SHOWN: bool>(&mut self, id: Id, depth: usize) -> Result<(), Misfit> {
         if depth > 2 * VALUE_DEPTH_MAX {
             return Err(TOO_DEEP);
@@ -347,12 +407,14 @@ impl Run<'_, '_> {
                 }
                 _ => self.value::<SHOWN>(member.id, depth),
             }),
+            // These are written as blocks of elements, and end with an empty block.
             step @ (Step::Array(inner) | Step::Map(inner)) => loop {
                 let count = self.block::<SHOWN>()?;
                 if count == 0 {
                     return Ok(());
                 }
                 for _ in 0..count {
+                    // Each value of a map follows its key.
                     if matches!(step, Step::Map(_)) {
                         self.skip_bytes()?;
                     }
@@ -363,10 +425,13 @@ impl Run<'_, '_> {
         }
     }
 
-    /// Reads a value of the step `id`, and writes it with its texts and numbers replaced by the
-    /// pseudonyms of `tag`.
+    /// Reads a value of the step `id`, and writes it with each text and number replaced by its
+    /// pseudonym. `tag` is the index of the tag whose key computes the pseudonyms.
     fn hash(&mut self, id: Id, tag: usize) -> Result<(), Misfit> {
         self.values_left = self.values_left.checked_sub(1).ok_or("it has too many empty values")?;
+
+        // Copy all that precedes the value. So the branch indexes and block counts that the calls above
+        // this one have read reach the output unchanged.
         self.flush();
         match &self.steps[id] {
             Step::Union(branches) => {
@@ -390,8 +455,11 @@ impl Run<'_, '_> {
                 write_zigzag(text.len() as i64, self.out.bytes);
                 self.out.put_blank(&text)?;
             }
+            // Of these only null can occur, which has no bytes: see `can_be_hashed`.
             Step::Fixed(_) | Step::Map(_) | Step::Record(_) => {}
         }
+
+        // The original value must not be copied.
         self.pending = self.rest;
         Ok(())
     }

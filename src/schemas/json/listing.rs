@@ -1,4 +1,5 @@
-//! Lists the properties that a plan hides, for people.
+//! Reports which JSON properties masking hides from a reader and which it shows. It walks through the
+//! states of a compiled plan as a record with every property would.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -12,7 +13,11 @@ use crate::masking::{Listing, Work};
 const PLACES_MAX: usize = 64;
 
 /// The index of a state of the plan, and the state of the path matcher at that place.
-type Key = (usize, Vec<u64>);
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    state: usize,
+    matcher: Vec<u64>,
+}
 
 struct Walk<'a> {
     plan: &'a JsonPlan,
@@ -21,16 +26,16 @@ struct Walk<'a> {
     counts_tags: bool,
     guesses: &'a BTreeSet<&'a str>,
     /// The places from the root down to the current one, to detect recursion.
-    open: Vec<Key>,
+    ancestors: Vec<Key>,
     visits: HashMap<Key, usize>,
     listing: Listing,
     work: &'a mut Work,
 }
 
 impl JsonPlan {
-    /// Lists the properties of this plan. All hidden properties count as tagged, or with `only`
-    /// just those that these paths match. The names in `guesses` are tried where the schema allows
-    /// any name.
+    /// Lists the hidden and the shown properties of this plan. With `only`, the tags in the schemas are
+    /// ignored, and just the properties that these paths match are listed as hidden. Where an object
+    /// allows properties of any name, the names in `guesses` are tried.
     pub(crate) fn list(
         &self,
         only: Option<&Paths>,
@@ -44,20 +49,22 @@ impl JsonPlan {
             paths,
             counts_tags,
             guesses,
-            open: Vec::new(),
+            ancestors: Vec::new(),
             visits: HashMap::new(),
             listing: Listing::default(),
             work,
         };
-        let mut matched = paths.start().to_vec();
-        paths.advance(&mut matched, b"$");
-        walk.value(&(self.root, matched), "$", true)?;
+        let mut matcher = paths.start().to_vec();
+        paths.advance(&mut matcher, b"$");
+        let is_required = true;
+        walk.value(&Key { state: self.root, matcher }, "$", is_required)?;
         Ok(walk.listing)
     }
 }
 
 impl Walk<'_> {
-    fn hide(&mut self, state: usize, path: &str, is_required: bool) {
+    /// Lists `path` as hidden, and also as invalid if it needs a blank that its schema refuses.
+    fn list_as_hidden(&mut self, state: usize, path: &str, is_required: bool) {
         self.listing.tagged.insert(path.to_owned());
         if is_required && !self.plan.states[state].is_blank_valid {
             self.listing.invalid.insert(path.to_owned());
@@ -66,60 +73,81 @@ impl Walk<'_> {
 
     /// Lists the value at `path`, and all its items and properties.
     fn value(&mut self, key: &Key, path: &str, is_required: bool) -> Result<(), SchemaError> {
-        let state = &self.plan.states[key.0];
+        let state = &self.plan.states[key.state];
         if state.is_hidden {
             if self.counts_tags {
-                self.hide(key.0, path, is_required);
+                self.list_as_hidden(key.state, path, is_required);
             }
             return Ok(());
         }
 
         // An object whose schema names no property loses all of them.
-        let is_open = state.names_all || !state.naming.is_empty();
-        let may_be_object = key.0 != UNDESCRIBED && state.kinds & OBJECT != 0;
-        if may_be_object && state.properties.is_empty() && !is_open {
+        let allows_other_names = state.names_all || !state.naming.is_empty();
+        let may_be_object = key.state != UNDESCRIBED && state.kinds & OBJECT != 0;
+        if may_be_object && state.properties.is_empty() && !allows_other_names {
             self.listing.emptied.insert(path.to_owned());
         }
+        // Hidden items are left out, so the array arrives empty.
         if state.needs_items && self.plan.states[state.items].is_hidden {
             self.listing.invalid.insert(path.to_owned());
         }
 
+        // Stop at a recursive schema, and at a definition that is used very often.
         let visits = self.visits.entry(key.clone()).or_default();
-        if *visits == PLACES_MAX || self.open.len() > VALUE_DEPTH_MAX || self.open.contains(key) {
+        if *visits == PLACES_MAX
+            || self.ancestors.len() > VALUE_DEPTH_MAX
+            || self.ancestors.contains(key)
+        {
             return Ok(());
         }
         *visits += 1;
-        self.open.push(key.clone());
+        self.ancestors.push(key.clone());
 
         if self.counts_tags && !state.hiding.is_empty() {
             self.listing.tagged.insert(format!("{path}.(names that match a pattern)"));
         }
-        self.value(&(state.items, key.1.clone()), &format!("{path}[]"), false)?;
+        let items = Key { state: state.items, matcher: key.matcher.clone() };
+        self.value(&items, &format!("{path}[]"), false)?;
 
-        // `is_required` is `None` for a guessed name, which is listed only if it turns out to be
-        // hidden.
-        let named = state.properties.iter().filter_map(|property| {
-            Some((
-                str::from_utf8(&property.name).ok()?,
-                property.state?,
-                Some(property.is_required),
-            ))
-        });
-        let others = self.guesses.iter().copied().chain(["*"]).take_while(|_| is_open);
-        for (name, inner, is_required) in named.chain(others.map(|name| (name, state.rest, None))) {
-            let mut matched = key.1.clone();
-            let inner_path = format!("{path}.{name}");
-            self.work.spend(16 + inner_path.len() + 8 * matched.len())?;
-            if self.paths.advance(&mut matched, &inner_path.as_bytes()[path.len()..]) {
-                self.hide(inner, &inner_path, is_required == Some(true))
-            } else {
-                self.value(&(inner, matched), &inner_path, is_required == Some(true))?
-            }
-            if is_required.is_some() && !self.listing.tagged.contains(&inner_path) {
+        for property in &state.properties {
+            let Ok(name) = str::from_utf8(&property.name) else { continue };
+            let Some(inner) = property.state else { continue };
+            let inner_path = self.property(key, path, name, inner, property.is_required)?;
+            if !self.listing.tagged.contains(&inner_path) {
                 self.listing.clear.insert(inner_path);
             }
         }
-        self.open.pop();
+        // A guessed name is listed only if it turns out to be hidden.
+        if allows_other_names {
+            for name in self.guesses.iter().copied().chain(["*"]) {
+                self.property(key, path, name, state.rest, false)?;
+            }
+        }
+
+        self.ancestors.pop();
         Ok(())
+    }
+
+    /// Lists the property `name`, which has the state `state`, of the object `owner` at `path`. Returns
+    /// the path of the property.
+    fn property(
+        &mut self,
+        owner: &Key,
+        path: &str,
+        name: &str,
+        state: usize,
+        is_required: bool,
+    ) -> Result<String, SchemaError> {
+        let mut matcher = owner.matcher.clone();
+        let inner_path = format!("{path}.{name}");
+        self.work.spend(16 + inner_path.len() + 8 * matcher.len())?;
+
+        let is_on_path = self.paths.advance(&mut matcher, &inner_path.as_bytes()[path.len()..]);
+        if is_on_path {
+            self.list_as_hidden(state, &inner_path, is_required);
+        } else {
+            self.value(&Key { state, matcher }, &inner_path, is_required)?;
+        }
+        Ok(inner_path)
     }
 }

@@ -1,5 +1,11 @@
-//! Masks JSON in one pass: copies the properties that the schema names and that are not hidden. `tags` compiles the
-//! plan.
+//! Masks JSON records in one pass, without building a tree. [`crate::masking`] gives the overview.
+//!
+//! A value is *hidden* if it has a tag, such as `PII`, that the reader may not see: in a schema, or
+//! by a *path* such as `**.ssn`, which is matched while the record is read. A hidden property is
+//! left out. If it is required it gets a *blank* (an empty value), and if its tag has *pseudonyms*
+//! it gets a keyed hash. Properties that the schema does not describe are left out too.
+//!
+//! `tags` compiles the [`JsonPlan`], which has a [`State`] for each position in a record.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -25,7 +31,7 @@ pub(super) struct Matchers {
     pub(super) patterns: Patterns,
 }
 
-/// The plan for the values at one place.
+/// What to do with the values at one position in a record, such as `$.address.city`.
 #[derive(Default)]
 pub(super) struct State {
     /// The kinds of values that the schema allows, as bits.
@@ -54,7 +60,7 @@ pub(super) struct State {
 
 pub(super) struct Property {
     pub(super) name: Box<[u8]>,
-    /// None if only other versions name it.
+    /// The index of its state. `None` if only other versions name it, so that it is left out.
     pub(super) state: Option<usize>,
     pub(super) is_required: bool,
 }
@@ -76,7 +82,7 @@ pub(crate) struct Buffers {
     path: Vec<u8>,
     /// The name of a property without its escapes.
     name: Vec<u8>,
-    /// The states of the paths: one for the record, and one for each property that is open.
+    /// A stack of states of the path matcher: one for the record, and one for each enclosing property.
     paths: Vec<u64>,
 }
 
@@ -89,6 +95,7 @@ impl JsonPlan {
         scratch: &mut Buffers,
         out: Output<'_>,
     ) -> Result<Outcome, Misfit> {
+        // Start matching the paths at `$`, which stands for the record.
         let paths = &self.matchers.paths;
         scratch.paths.clear();
         scratch.path.clear();
@@ -101,11 +108,13 @@ impl JsonPlan {
         let outcome = Outcome::default();
         let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
 
+        // A tag on the root schema hides the whole value.
         let root = &self.states[self.root];
-        if let Some(tag) = run.pseudonym(root, false)
+        let is_on_path = false;
+        if let Some(tag) = run.pseudonym_tag(root, is_on_path)
             && root.is_hidden
         {
-            run.hash(tag, root)?;
+            run.write_pseudonym(tag, root)?;
         } else if root.is_hidden {
             run.skip_value(0)?;
             run.out.put_blank(&root.blank)?;
@@ -113,11 +122,14 @@ impl JsonPlan {
             run.value(self.root, 0)?;
         }
 
-        let may_hide = self.has_tags || paths.words() > 0;
+        // If anything can be hidden, each record counts as changed. Otherwise the outcome would tell
+        // whether this record has a hidden property.
+        let may_hide = self.has_tags || !paths.is_empty();
+        let has_trailing_bytes = run.peek().is_some();
         Ok(Outcome {
-            is_changed: may_hide || run.outcome.is_changed || run.peek().is_some(),
+            is_changed: may_hide || run.outcome.is_changed || has_trailing_bytes,
             has_hidden: self.has_tags || run.outcome.has_hidden,
-            has_lost: run.outcome.has_lost || run.peek().is_some(),
+            has_lost: run.outcome.has_lost || has_trailing_bytes,
         })
     }
 }
@@ -143,8 +155,8 @@ impl<'a> Run<'a, '_> {
         self.rest.first().copied()
     }
 
-    #[inline]
     /// Consumes `byte` if it is next after white space, and returns whether it was.
+    #[inline]
     fn take(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.rest = &self.rest[usize::from(is_next)..];
@@ -186,20 +198,20 @@ impl<'a> Run<'a, '_> {
         self.rest.split_off(..length).ok_or(NOT_JSON)
     }
 
-    /// Returns the tag whose pseudonym replaces the next value, which is hidden. That is the first
-    /// tag without which neither the schemas nor the paths of the other tags would hide it. Objects
-    /// and arrays get no pseudonym.
-    fn pseudonym(&mut self, state: &State, is_on_path: bool) -> Option<usize> {
-        let is_free = |tag: &usize| {
+    /// Returns the tag whose pseudonym replaces the next value, which is hidden. That is the first tag
+    /// without which the value would be shown. `is_on_path` says that a path hides it, and then no path
+    /// of another tag may match. Objects and arrays get no pseudonym.
+    fn pseudonym_tag(&mut self, state: &State, is_on_path: bool) -> Option<usize> {
+        let is_only_cause = |tag: &usize| {
             let paths = &self.plan.without[*tag].paths;
             !is_on_path || !paths.advance(&mut paths.start().to_vec(), &self.scratch.path)
         };
-        let tag = state.pseudonyms.iter().copied().find(is_free)?;
-        (!matches!(self.peek(), Some(b'{' | b'['))).then_some(tag)
+        let tag = state.pseudonyms.iter().copied().find(is_only_cause)?;
+        if matches!(self.peek(), Some(b'{' | b'[')) { None } else { Some(tag) }
     }
 
     /// Replaces a text or a whole number by its pseudonym, and any other scalar but null by a blank.
-    fn hash(&mut self, tag: usize, state: &State) -> Result<(), Misfit> {
+    fn write_pseudonym(&mut self, tag: usize, state: &State) -> Result<(), Misfit> {
         let value = self.scalar()?;
         let pseudonyms = &mut self.out.pseudonyms[tag];
         if let [b'"', text @ .., b'"'] = value {
@@ -231,7 +243,8 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
-    /// Copies the next value by the plan's state with the index `state`.
+    /// Reads the next value and copies it, without the hidden values within it. `state` is the index of
+    /// the plan's state for its position.
     fn value(&mut self, state: usize, depth: usize) -> Result<(), Misfit> {
         let plan = self.plan;
         let state = &plan.states[state];
@@ -242,8 +255,10 @@ impl<'a> Run<'a, '_> {
             _ => (SCALAR, 0),
         };
 
-        // A text in the place of an object may be that object, encoded twice.
-        if state.kinds & kind == 0 && first != b'n' {
+        // A value of the wrong kind is refused: a string in place of an object may be that object,
+        // encoded twice, with all its hidden properties.
+        let is_null = first == b'n';
+        if state.kinds & kind == 0 && !is_null {
             return Err("a value has another type than its schema");
         }
 
@@ -258,24 +273,14 @@ impl<'a> Run<'a, '_> {
 
         self.rest = &self.rest[1..];
         self.out.bytes.push(first);
-        // Each member that is kept is followed by a comma.
+        // A comma is written after each member that is copied.
         let start = self.out.bytes.len();
         let mut is_closed = self.take(close);
         while !is_closed {
             if kind == OBJECT {
                 self.property(state, depth + 1)?;
-            } else if plan.states[state.items].is_hidden {
-                let items = &plan.states[state.items];
-                match self.pseudonym(items, false) {
-                    Some(tag) => {
-                        self.hash(tag, items)?;
-                        self.out.bytes.push(b',');
-                    }
-                    None => self.skip_value(depth + 1)?,
-                }
             } else {
-                self.value(state.items, depth + 1)?;
-                self.out.bytes.push(b',');
+                self.item(state, depth + 1)?;
             }
             is_closed = !self.take(b',');
             if is_closed && !self.take(close) {
@@ -289,7 +294,24 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
-    /// Reads a property. Unless it is left out, appends it with a comma.
+    /// Reads an item of an array with the state `array`. Unless it is left out, appends it with a comma.
+    fn item(&mut self, array: &State, depth: usize) -> Result<(), Misfit> {
+        let item_state = &self.plan.states[array.items];
+        // Paths name only properties.
+        let is_on_path = false;
+        if !item_state.is_hidden {
+            self.value(array.items, depth)?;
+        } else if let Some(tag) = self.pseudonym_tag(item_state, is_on_path) {
+            self.write_pseudonym(tag, item_state)?;
+        } else {
+            return self.skip_value(depth);
+        }
+        self.out.bytes.push(b',');
+        Ok(())
+    }
+
+    /// Reads a property of an object with the state `owner`. Unless it is left out, appends it with a
+    /// comma: with its value, a pseudonym or a blank.
     fn property(&mut self, owner: &State, depth: usize) -> Result<(), Misfit> {
         let plan = self.plan;
         let (quoted, has_escape) = self.string()?;
@@ -297,43 +319,44 @@ impl<'a> Run<'a, '_> {
             return Err(NOT_JSON);
         }
 
-        let Buffers { name: unescaped, paths: open, path } = &mut *self.scratch;
+        let Buffers { name: unescaped, paths: matcher_stack, path } = &mut *self.scratch;
         let mut name = &quoted[1..quoted.len() - 1];
         if has_escape {
             unescape(name, unescaped).ok_or(NOT_JSON)?;
             name = unescaped.as_slice();
         }
 
-        // Advance a copy of the enclosing object's path state by this name. It is dropped at the
-        // end.
+        // Does a tagged path end at this property? Push a copy of the enclosing object's matcher state,
+        // and advance it by `.name`. It is popped at the end.
         let paths = &plan.matchers.paths;
-        let outer_states = open.len();
+        let outer_states = matcher_stack.len();
         let outer_path = path.len();
-        let is_on_path = paths.words() > 0 && {
+        let mut is_on_path = false;
+        if !paths.is_empty() {
+            // Only `pseudonym_tag` needs the path as a text.
             if !plan.without.is_empty() {
                 path.extend(b".".iter().chain(name));
             }
-            open.extend_from_within(outer_states - paths.words()..);
-            paths.advance(&mut open[outer_states..], b".");
-            paths.advance(&mut open[outer_states..], name)
-        };
+            matcher_stack.extend_from_within(outer_states - paths.words()..);
+            paths.advance(&mut matcher_stack[outer_states..], b".");
+            is_on_path = paths.advance(&mut matcher_stack[outer_states..], name);
+        }
         self.outcome.has_hidden |= is_on_path;
 
-        // A hidden property is left out, unless it is required or gets a pseudonym.
-        let property = plan
-            .find(owner, name, &mut self.steps_left)?
-            .map(|(id, is_required)| (id, &plan.states[id], is_required));
-        let hidden = property.filter(|(_, state, _)| is_on_path || state.is_hidden);
-        let pseudonym = hidden.and_then(|(_, state, _)| self.pseudonym(state, is_on_path));
-        match property {
-            Some((id, state, is_required))
-                if is_required || hidden.is_none() || pseudonym.is_some() =>
-            {
+        let mut is_written = false;
+        if let Some((id, is_required)) = plan.find(owner, name, &mut self.steps_left)? {
+            let state = &plan.states[id];
+            let is_hidden = is_on_path || state.is_hidden;
+            let pseudonym = if is_hidden { self.pseudonym_tag(state, is_on_path) } else { None };
+
+            // A hidden property is left out, unless it is required or gets a pseudonym.
+            is_written = !is_hidden || is_required || pseudonym.is_some();
+            if is_written {
                 self.out.bytes.extend_from_slice(quoted);
                 self.out.bytes.push(b':');
                 if let Some(tag) = pseudonym {
-                    self.hash(tag, state)?;
-                } else if hidden.is_some() {
+                    self.write_pseudonym(tag, state)?;
+                } else if is_hidden {
                     self.skip_value(depth)?;
                     self.out.put_blank(&state.blank)?;
                 } else {
@@ -341,10 +364,10 @@ impl<'a> Run<'a, '_> {
                 }
                 self.out.bytes.push(b',');
             }
-            _ => {
-                self.outcome.is_changed = true;
-                self.skip_value(depth)?;
-            }
+        }
+        if !is_written {
+            self.outcome.is_changed = true;
+            self.skip_value(depth)?;
         }
 
         self.scratch.paths.truncate(outer_states);
@@ -397,15 +420,15 @@ impl JsonPlan {
     }
 }
 
+/// Consumes the four hexadecimal digits of a `\u` escape, and returns that UTF-16 code unit.
+fn read_code_unit(text: &mut &[u8]) -> Option<u32> {
+    let digits = text.split_off(..4)?;
+    digits.iter().try_fold(0, |unit, digit| Some(unit * 16 + char::from(*digit).to_digit(16)?))
+}
+
 /// Replaces `out` by `text`, the inside of a JSON string, with its escapes resolved. Returns `None`
 /// if an escape is invalid.
 fn unescape(mut text: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    let unit = |text: &mut &[u8]| {
-        text.split_off(..4)?
-            .iter()
-            .try_fold(0, |unit, digit| Some(unit * 16 + char::from(*digit).to_digit(16)?))
-    };
-
     out.clear();
     while let Some(&byte) = text.split_off_first() {
         if byte != b'\\' {
@@ -413,10 +436,13 @@ fn unescape(mut text: &[u8], out: &mut Vec<u8>) -> Option<()> {
             continue;
         }
         let character = match *text.split_off_first()? {
-            b'u' => match unit(&mut text)? {
+            b'u' => match read_code_unit(&mut text)? {
+                // A high surrogate must be followed by a low one. Together they are one character.
                 high @ 0xd800..0xdc00 => {
                     text = text.strip_prefix(b"\\u")?;
-                    let low = unit(&mut text)?.checked_sub(0xdc00).filter(|low| *low < 0x400)?;
+                    let low = read_code_unit(&mut text)?
+                        .checked_sub(0xdc00)
+                        .filter(|low| *low < 0x400)?;
                     char::from_u32(0x10000 + ((high - 0xd800) << 10) + low)?
                 }
                 unit => char::from_u32(unit)?,

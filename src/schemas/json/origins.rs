@@ -1,5 +1,7 @@
 //! Where each schema object lies in its document, in terms that hold in the document's other versions.
 //!
+//! Masking needs this because a tag on a schema in one version hides its values in all versions.
+//!
 //! A `$ref` may point anywhere. A definition is known by its pointer and its anchors. A part of a schema is known by
 //! the way to it from its definition: another version may have moved it into an `allOf`, or behind a `$ref`.
 
@@ -50,14 +52,16 @@ impl<'a> Origins<'a> {
         self.schema(json, subject, name);
     }
 
-    /// Notes the definitions, the anchors and the parts within the schema `json`. `name` is the
-    /// hash of its place in the document.
+    /// Notes the definitions, the anchors and the parts within the schema `json`. `name` is a hash of
+    /// the keys that lead to it from the root, which is the same in each version that has it there.
     fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
         for (key, value) in json.as_object().unwrap_or_default() {
+            // Drafts spell this keyword differently, and a version may change its draft.
             let key = if key == "$defs" { "definitions" } else { key };
             let name = hash((name, key));
             let entries = value.as_object().unwrap_or_default();
             match key {
+                // These hold data, not schemas.
                 "default" | "examples" | "const" | "enum" => {}
                 "$dynamicAnchor" | "$recursiveAnchor" => self.dynamic.push(json),
                 "$anchor" | "$id" => self.named.push((json, hash((subject, key, value)))),
@@ -68,8 +72,8 @@ impl<'a> Origins<'a> {
                 }
                 "properties" => {
                     for (key, part) in entries {
-                        self.parts
-                            .insert(address(part), (json, Step::Property(key.as_str().into())));
+                        let step = Step::Property(key.as_str().into());
+                        self.parts.insert(address(part), (json, step));
                         self.schema(part, subject, hash((name, key)));
                     }
                 }
@@ -80,6 +84,7 @@ impl<'a> Origins<'a> {
                         self.schema(part, subject, name);
                     }
                 }
+                // A `$ref` may point into any other keyword, so its value counts as a definition.
                 _ => self.definition(value, subject, name),
             }
         }

@@ -1,9 +1,13 @@
 //! Reads the tags in all versions of a JSON Schema, and compiles the plan that `mask` runs.
 //!
-//! A record is not validated, so every schema that could apply to a value counts: all branches of
-//! `oneOf` and the like, and the schemas at the same place in the other versions. A state of the
-//! plan is such a set of schemas. Only the schemas of the record's own version decide which
-//! properties are known, and so kept.
+//! Masking removes from a record the *hidden* values: those with a tag, such as `PII`, that the
+//! reader may not see. [`crate::masking`] gives the overview and its terms.
+//!
+//! The [`Graph`] has a node for each schema object of each version. A record is not validated, so a
+//! value is hidden if any schema that could apply to it is tagged: in any branch of `oneOf` and the
+//! like, and in any version. A state of the plan stands for such a set of schemas. Only the *own*
+//! nodes, those of the version that the record was written with, decide which properties are
+//! known. Unknown properties are left out.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -26,12 +30,16 @@ const BLANK_DEPTH_MAX: usize = 16;
 /// A dynamic reference with more possible targets is hidden.
 const DYNAMIC_MAX: usize = 64;
 
+/// Makes [`Graph::applying`] look at all versions alike.
+const NO_OWN_NODES: Range<Id> = 0..0;
+
 type Id = usize;
 type Set = BTreeSet<Id>;
 
 /// One schema object.
 #[derive(Default)]
 struct Node {
+    /// Whether the values that it applies to are hidden.
     is_tagged: bool,
     version: usize,
     /// Its keys in [`Graph::namesakes`].
@@ -86,23 +94,29 @@ fn has_tag_within(json: &Json, hidden: Hidden<'_>) -> bool {
     hidden.is_among(entries) || inner.any(|value| has_tag_within(value, hidden))
 }
 
-/// Returns the kinds of values that a schema object is about, as bits, and the text of an empty
-/// value that it allows. Null is preferred.
-fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
-    let types: Vec<_> = listed(json, "type").iter().filter_map(Json::as_str).collect();
-    let kind = |name: &&str| match *name {
+/// The bit for the kind of values that a name in `type` allows. Null needs none.
+fn kind_bit(type_name: &str) -> u8 {
+    match type_name {
         "object" => OBJECT,
         "array" => ARRAY,
         "null" => 0,
         _ => SCALAR,
-    };
-    let mut kinds = types.iter().map(kind).fold(0, |kinds, kind| kinds | kind);
+    }
+}
 
+/// Returns the kinds of values that a schema object is about, as bits, and the text of an empty
+/// value that it allows. Null is preferred.
+fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
+    let types: Vec<_> = listed(json, "type").iter().filter_map(Json::as_str).collect();
+    let mut kinds = types.iter().fold(0, |kinds, name| kinds | kind_bit(name));
+
+    // With `const` or `enum`, the empty value must be one of the listed values.
     let allowed = json.get("const").map_or(listed(json, "enum"), std::slice::from_ref);
     if let Some(value) = allowed.iter().find(|value| **value == Json::Null).or(allowed.first()) {
         return (kinds | SCALAR, Some(value.print(Fractions::Spelled)));
     }
 
+    // A schema with `properties` describes an object even if `type` does not say so.
     let implied = json.get("properties").is_some().then_some("object");
     if implied.is_some() {
         kinds |= OBJECT;
@@ -151,8 +165,8 @@ impl<'a> Numbering<'a> {
 }
 
 impl Graph {
-    /// Adds a node for each schema object of `source`, the version with the index `version`, and
-    /// for those that it uses in its references.
+    /// Adds the nodes of one version: one for each schema object of `source`, and for those that it uses
+    /// in the documents that it refers to. `version` is its index among all sources.
     pub(crate) fn add(
         &mut self,
         version: usize,
@@ -168,34 +182,35 @@ impl Graph {
             .collect::<Result<_, SchemaError>>()?;
         let mut index = Index::new((&root, Draft::detect(&root, Draft::Seven)), &references);
 
+        // Name each definition, so that it can be recognized in other versions.
         let mut origins = Origins::default();
         for ((_, json), subject) in references.iter().zip(&source.reference_subjects) {
             origins.add(json, subject);
         }
-        let referenced = origins.named.len();
+        let first_own_definition = origins.named.len();
         origins.add(&root, source.subject);
 
         let base = self.nodes.len();
         let mut numbering = Numbering { base, ids: HashMap::new(), objects: Vec::new() };
-        // Another version may refer to a definition that this one does not use.
-        for json in
-            [&root].into_iter().chain(origins.named[referenced..].iter().map(|(json, _)| *json))
-        {
-            numbering.id(json);
+        // Start from the root and from all its definitions, since another version may refer to one that
+        // this version does not use.
+        numbering.id(&root);
+        for (definition, _) in &origins.named[first_own_definition..] {
+            numbering.id(definition);
         }
+
         // Building a node numbers the objects that it uses, which then get their nodes in turn.
         while let Some(&json) = numbering.objects.get(self.nodes.len() - base) {
             let mut node =
                 Node { version, ..self.node(json, &mut numbering, &mut index, &origins) };
+            let mut opaque_schemas = OPAQUE.iter().filter_map(|key| json.get(key));
             node.is_tagged |= hidden.is_among(json.as_object().unwrap_or_default())
-                || OPAQUE
-                    .iter()
-                    .filter_map(|key| json.get(key))
-                    .any(|schema| has_tag_within(schema, hidden));
+                || opaque_schemas.any(|schema| has_tag_within(schema, hidden));
             self.bytes += size_of::<Node>() + 96 * (node.properties.len() + node.required.len());
             self.nodes.push(node);
         }
 
+        // Link each definition to those with the same name in other versions.
         for (json, name) in origins.named {
             if let Some(&id) = numbering.ids.get(&address(json)) {
                 self.namesakes.entry(name).or_default().push(id);
@@ -206,8 +221,8 @@ impl Graph {
         Ok(())
     }
 
-    /// Builds the node for one schema object. A `$ref` whose target is unknown makes it count as
-    /// tagged.
+    /// Builds the node for the schema object `json`, and numbers the schemas that it leads to. If it is
+    /// unknown where a reference leads, the target may have a tag, so the node counts as tagged.
     fn node<'a>(
         &mut self,
         json: &'a Json,
@@ -224,6 +239,7 @@ impl Graph {
                     let id = numbering.id(target);
                     let (definition, steps) = origins.way_to(target);
                     node.same_value.push(id);
+                    // The target lies within a definition. `finish` looks for it in the other versions.
                     if !steps.is_empty() {
                         self.parts.insert(id, (numbering.id(definition), steps));
                     }
@@ -232,6 +248,8 @@ impl Graph {
                 None => node.is_tagged |= meta_schema(uri).is_none(),
             }
         }
+
+        // A dynamic reference may lead to any dynamic anchor.
         if json.get("$dynamicRef").or(json.get("$recursiveRef")).is_some() {
             node.is_tagged |= origins.dynamic.len() > DYNAMIC_MAX;
             node.same_value.extend(
@@ -239,6 +257,7 @@ impl Graph {
             );
         }
 
+        // Branches and conditions apply to the same value as this schema.
         let dependent =
             entries(json, "dependentSchemas").iter().chain(entries(json, "dependencies"));
         let same = SAME_VALUE.into_iter().flat_map(|key| listed(json, key));
@@ -246,6 +265,7 @@ impl Graph {
             same.chain(dependent.map(|(_, schema)| schema)).map(|schema| numbering.id(schema)),
         );
 
+        // The schemas of the value's items and properties.
         let items = ITEMS.into_iter().flat_map(|key| listed(json, key));
         node.items = items.map(|item| numbering.id(item)).collect();
         for (name, schema) in entries(json, "properties") {
@@ -273,7 +293,7 @@ impl Graph {
         self.matchers = Arc::new(Matchers { paths, patterns: std::mem::take(&mut self.patterns) });
         let parts = std::mem::take(&mut self.parts);
         let mut has_grown = true;
-        // The way to one part may lead through a `$ref` to another.
+        // Repeat until nothing changes, since the way to one part may lead through a `$ref` to another.
         while has_grown {
             has_grown = false;
             for (id, (definition, steps)) in &parts {
@@ -290,15 +310,15 @@ impl Graph {
         Ok(())
     }
 
-    /// Follows `steps` from the definition `from` in all versions. Returns the schemas at the end,
-    /// and whether anything on the way is hidden.
+    /// Follows `steps` from the definition `from`, in all versions at once. Returns the schemas at the
+    /// end of the way, and whether a tag or a path hides any value on the way.
     fn follow(
         &self,
         from: Id,
         steps: &[Step],
         work: &mut Work,
     ) -> Result<(Set, bool), SchemaError> {
-        let mut set = self.applying(vec![from], &(0..0), work)?;
+        let mut set = self.applying(vec![from], &NO_OWN_NODES, work)?;
         let mut is_tagged = self.is_tagged(&set);
         let paths = &self.matchers.paths;
         let mut path = paths.start().to_vec();
@@ -311,13 +331,13 @@ impl Graph {
                     self.property_schemas(&set, name, work)?
                 }
             };
-            set = self.applying(starts, &(0..0), work)?;
+            set = self.applying(starts, &NO_OWN_NODES, work)?;
             is_tagged |= self.is_tagged(&set);
         }
         Ok((set, is_tagged))
     }
 
-    /// Returns the schemas that the members of `set` have for the property `name`.
+    /// Returns the schemas that apply to the property `name` of an object to which those in `set` apply.
     fn property_schemas(
         &self,
         set: &Set,
@@ -337,6 +357,7 @@ impl Graph {
                     schemas.push(*id);
                 }
             }
+            // `additionalProperties` applies only if no name and no pattern has matched.
             if schemas.len() == before {
                 schemas.extend(node.additional);
             }
@@ -372,7 +393,7 @@ impl Graph {
         let mut names: Vec<_> = whole.map(String::as_str).collect();
         for (name, id) in self.nodes.iter().flat_map(|node| &node.properties) {
             let starts = [*id].into_iter().chain(self.nodes[*id].items.iter().copied());
-            if self.is_tagged(&self.applying(starts.collect(), &(0..0), work)?) {
+            if self.is_tagged(&self.applying(starts.collect(), &NO_OWN_NODES, work)?) {
                 names.push(name.as_str());
             }
         }
@@ -407,8 +428,9 @@ impl Graph {
         Ok(set)
     }
 
-    /// Compiles the plan for the records of `version`. `without` has, for each tag with pseudonyms,
-    /// the graph of all other hidden tags.
+    /// Compiles the plan for the records of `version`. `approval` is the topic's list of the fields that
+    /// may be shown. `without` has, for each tag with pseudonyms, the graph as it would be if that tag
+    /// were not hidden.
     pub(crate) fn plan(
         &self,
         version: usize,
@@ -425,10 +447,11 @@ impl Graph {
 
         let mut compiler =
             Compiler { graph: self, own, work, without, states: Numbered::new(Vec::new()) };
-        // The first state describes nothing.
-        compiler.state_of(Vec::new(), Approval::All)?;
-        let root = compiler.state_of(vec![root], approval.clone())?;
+        // The first state must be `UNDESCRIBED`, to which no schema applies.
+        compiler.state_index(Vec::new(), Approval::All)?;
+        let root = compiler.state_index(vec![root], approval.clone())?;
 
+        // Compiling a state numbers those of its items and properties, which this loop reaches in turn.
         let mut states = Vec::new();
         let mut bytes = 0;
         while let Some((set, approval)) = compiler.states.values.get(states.len()).cloned() {
@@ -454,7 +477,7 @@ struct Compiler<'a> {
 
 impl<'a> Compiler<'a> {
     /// Returns the index of the state for the schemas `starts`. A new state is compiled later.
-    fn state_of(&mut self, starts: Vec<Id>, approval: Approval) -> Result<usize, SchemaError> {
+    fn state_index(&mut self, starts: Vec<Id>, approval: Approval) -> Result<usize, SchemaError> {
         self.work.spend(64 + approval.cost())?;
         let set = Arc::new(self.graph.applying(starts, &self.own, self.work)?);
         Ok(self.states.number((set, approval)))
@@ -469,23 +492,27 @@ impl<'a> Compiler<'a> {
         ids.iter().any(|id| self.own.contains(id))
     }
 
-    /// Compiles the state for a value to which the schemas in `set` apply.
+    /// Compiles the state for a value to which the schemas in `set` apply: whether it is hidden and what
+    /// replaces it, or else the states of its items and properties. `approval` is the part of the
+    /// topic's list of approved fields that applies to this value.
     fn state(&mut self, set: &Set, approval: &Approval) -> Result<State, SchemaError> {
         let graph = self.graph;
         let own = self.own_nodes(set);
         let kinds = own.iter().fold(0, |kinds, node| kinds | node.kinds);
+        // A schema that says nothing about the kind of the value allows any.
         let kinds = if kinds == 0 { SCALAR | ARRAY | OBJECT } else { kinds };
         // With a list of approved fields, a scalar may be shown only if it is listed itself.
         let kinds = if approval.is_listed() { kinds } else { kinds & !SCALAR };
         let is_hidden = graph.is_tagged(set) || approval.is_empty() || kinds == 0;
         let mut state = State { kinds, is_hidden, ..State::default() };
 
+        // A scalar may get the pseudonyms of each tag without which it would be shown.
         if approval.is_listed() && kinds == SCALAR {
-            state
-                .pseudonyms
-                .extend((0..self.without.len()).filter(|tag| !self.without[*tag].is_tagged(set)));
+            let tags = 0..self.without.len();
+            state.pseudonyms.extend(tags.filter(|tag| !self.without[*tag].is_tagged(set)));
         }
-        if state.is_hidden || graph.matchers.paths.words() > 0 {
+        // Paths are matched only while a record is read, so with paths any value may need a blank.
+        if state.is_hidden || !graph.matchers.paths.is_empty() {
             state.is_blank_valid = self.put_empty(set, 0, &mut state.blank)?;
         }
         state.needs_items = own.iter().any(|node| node.kinds == ARRAY && node.refuses_empty);
@@ -493,23 +520,23 @@ impl<'a> Compiler<'a> {
             return Ok(state);
         }
 
-        let nodes = || set.iter().map(|id| (*id, &graph.nodes[*id]));
-        state.items = self.state_of(
-            nodes().flat_map(|(_, node)| &node.items).copied().collect(),
-            approval.clone(),
-        )?;
+        let nodes = set.iter().map(|id| &graph.nodes[*id]);
+        let item_schemas = nodes.clone().flat_map(|node| &node.items).copied().collect();
+        state.items = self.state_index(item_schemas, approval.clone())?;
 
+        // A property that only other versions name gets no state, and so is left out of the record.
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
-        let names = nodes().flat_map(|(_, node)| node.properties.keys());
+        let names = nodes.flat_map(|node| node.properties.keys());
         for name in names.chain(required.iter().copied()).collect::<BTreeSet<_>>() {
             let starts = graph.property_schemas(set, name, self.work)?;
             let is_required = required.contains(name);
             let is_named = is_required || self.has_own(&starts);
             let state_id =
-                if is_named { Some(self.state_of(starts, approval.of(name))?) } else { None };
+                if is_named { Some(self.state_index(starts, approval.of(name))?) } else { None };
             let name = name.as_bytes().into();
             state.properties.push(Property { name, state: state_id, is_required });
         }
+        // `JsonPlan::find` searches them in this order.
         state.properties.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
 
         // Other properties are never on a list of approved fields.
@@ -544,12 +571,12 @@ impl<'a> Compiler<'a> {
 
         state.hiding.sort_unstable();
         state.hiding.dedup();
-        state.rest = self.state_of(rest, Approval::All)?;
+        state.rest = self.state_index(rest, Approval::All)?;
         Ok(())
     }
 
-    /// Appends an empty value: null if that is allowed, and for an object its required properties. Returns whether the
-    /// schema accepts it.
+    /// Appends the blank for a value to which the schemas in `set` apply: null if that is allowed, and
+    /// else an empty value. Returns whether the record's own version accepts that blank.
     fn put_empty(
         &mut self,
         set: &Set,
@@ -566,6 +593,7 @@ impl<'a> Compiler<'a> {
             return Ok(is_valid);
         }
 
+        // An object needs its required properties, each with a blank of its own.
         out.push(b'{');
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
         for (index, name) in required.into_iter().enumerate() {

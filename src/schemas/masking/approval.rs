@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-/// What may be shown of the data at one place.
+/// What may be shown of one value in a record. A walk down the record starts with the topic's whole
+/// list, and narrows it at each field: within `address`, the path `address.city` becomes `city`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Approval {
     /// Everything, also the fields of later versions.
@@ -26,7 +27,10 @@ impl Approval {
 
     /// Whether this place itself is listed, so that a text or a number here is shown.
     pub fn is_listed(&self) -> bool {
-        !matches!(self, Self::Paths(paths) if !paths.contains(""))
+        match self {
+            Self::All => true,
+            Self::Paths(paths) => paths.contains(""),
+        }
     }
 
     /// Whether neither this place nor anything within it is listed.

@@ -1,4 +1,9 @@
-//! Follows the types and fields of Avro and Protobuf through versions, so that a tag in one counts for all.
+//! Recognizes the same type and the same field in different versions of an Avro or Protobuf schema.
+//!
+//! Masking hides from a reader the fields that have certain tags. A tag in one version must hide
+//! the field in all versions, even after a rename, or older records would reveal it. Each version
+//! is first reduced to an [`Outline`], in which a *record* is any named type, not a Kafka record.
+//! Union-find then joins the records, and the fields, that are the same.
 //!
 //! Two types are the same if they share a full name or an alias, or if one takes the other's place in a field.
 //! Two fields of the same type are the same if they share a name, an alias or a number.
@@ -10,13 +15,14 @@ use super::Work;
 use super::paths::Paths;
 use crate::{Format, SchemaError};
 
-/// A field of an [`Outline`]: the index of its record, and its index there.
+/// The position of a field in an [`Outline`]: the index of its record, and its index in that record.
 pub(crate) type Place = (usize, usize);
 
 /// The named types of a schema. The last one has no name, and one field that holds the whole value.
 #[derive(Default)]
 pub(crate) struct Outline(pub(crate) Vec<Record>);
 
+/// A named type: an Avro record, a Protobuf message, or a *leaf*, which has no fields.
 #[derive(Default)]
 pub(crate) struct Record {
     /// The full name, then the aliases.
@@ -36,7 +42,7 @@ pub(crate) struct Field {
     pub(crate) names: Vec<String>,
     pub(crate) number: Option<i32>,
     pub(crate) is_tagged: bool,
-    /// The named types that its values may have.
+    /// The named types that its values may have, as indexes into the outline.
     pub(crate) holds: Vec<usize>,
 }
 
@@ -69,7 +75,8 @@ impl Outline {
 pub(crate) struct Traced {
     /// The hidden fields of each outline.
     pub(crate) places: Vec<HashSet<Place>>,
-    /// For each type of each outline, a number that it shares with the same type in the others.
+    /// The *class* of each type of each outline: a number that the type shares with the same type in
+    /// the other outlines.
     pub(crate) classes: Vec<Vec<usize>>,
 }
 
@@ -109,9 +116,9 @@ struct Lineage<'a> {
     fields: Sets,
     /// For each type, whether it is a leaf, and its name without the namespace.
     simple_names: Vec<(bool, &'a str)>,
-    /// For each set of records, its fields.
+    /// For each set of records, at the index of its root: its fields by their names and numbers.
     members: Vec<BTreeMap<Key<'a>, usize>>,
-    /// For each set of fields, the records that it holds.
+    /// For each set of fields, at the index of its root: the types that their values may have.
     holds: Vec<Vec<usize>>,
     /// The pairs that were found to be the same, and are not joined yet.
     same_records: Vec<(usize, usize)>,
@@ -119,7 +126,8 @@ struct Lineage<'a> {
 }
 
 impl<'a> Lineage<'a> {
-    /// Adds a record of the outline whose first record has the number `base`.
+    /// Adds a record with its fields, and returns its number. `base` is the number of the first record
+    /// of its outline.
     fn add(&mut self, record: &'a Record, base: usize) -> usize {
         let mut members = BTreeMap::new();
         for field in &record.fields {
@@ -128,7 +136,9 @@ impl<'a> Lineage<'a> {
             let names = field.names.iter().map(|name| Key::Name(name));
             let unnamed = field.names.is_empty().then_some(Key::Name(""));
             for key in names.chain(unnamed).chain(field.number.map(Key::Number)) {
-                self.same_fields.extend(members.insert(key, id).map(|other| (id, other)));
+                if let Some(other) = members.insert(key, id) {
+                    self.same_fields.push((id, other));
+                }
             }
         }
 
@@ -138,8 +148,9 @@ impl<'a> Lineage<'a> {
         self.records.add()
     }
 
-    /// Joins all that is the same. Records go first, so that a field finds those with equal names joined.
-    fn settle(&mut self, work: &mut Work) -> Result<(), SchemaError> {
+    /// Joins the pending pairs, and those that follow from them, until none is left. Records go first,
+    /// so that `join_fields` does not take two types with the same name for a rename.
+    fn join_pending(&mut self, work: &mut Work) -> Result<(), SchemaError> {
         loop {
             if let Some((a, b)) = self.same_records.pop() {
                 self.join_records(a, b);
@@ -160,13 +171,14 @@ impl<'a> Lineage<'a> {
         if small != large {
             self.records.0[small] = large;
             for (key, field) in take(&mut self.members[small]) {
-                let other = self.members[large].insert(key, field);
-                self.same_fields.extend(other.map(|other| (field, other)));
+                if let Some(other) = self.members[large].insert(key, field) {
+                    self.same_fields.push((field, other));
+                }
             }
         }
     }
 
-    /// Joins the sets of two fields, and finds which of the types that they hold are the same.
+    /// Joins the sets of the fields `a` and `b`, which are one field in different versions.
     fn join_fields(&mut self, a: usize, b: usize, work: &mut Work) -> Result<(), SchemaError> {
         let a = self.fields.find(a);
         let b = self.fields.find(b);
@@ -175,6 +187,7 @@ impl<'a> Lineage<'a> {
         }
         self.fields.0[a] = b;
 
+        // The joined field may have the types of both.
         work.spend(8 * (self.holds[a].len() + self.holds[b].len()))?;
         let [first, second] = [a, b].map(|field| {
             let held = take(&mut self.holds[field]).into_iter();
@@ -182,32 +195,43 @@ impl<'a> Lineage<'a> {
         });
         self.holds[b] = first.union(&second).copied().collect();
 
-        // The types that only one side has were renamed, or moved to another namespace.
+        self.match_renamed_types(&first, &second);
+        Ok(())
+    }
+
+    /// Given the types that one field has in two versions, finds which of them are the same. A type
+    /// that only one side has is assumed to be renamed, or moved to another namespace. A wrong guess
+    /// only hides more fields.
+    fn match_renamed_types(&mut self, first: &BTreeSet<usize>, second: &BTreeSet<usize>) {
+        // For each name without its namespace: the types that only `first` has, and only `second`.
         let mut by_name: BTreeMap<_, [Vec<usize>; 2]> = BTreeMap::new();
-        for record in first.symmetric_difference(&second) {
-            let sides = by_name.entry(self.simple_names[*record]).or_default();
-            sides[usize::from(second.contains(record))].push(*record);
+        for record in first.symmetric_difference(second) {
+            let [only_first, only_second] = by_name.entry(self.simple_names[*record]).or_default();
+            let side = if second.contains(record) { only_second } else { only_first };
+            side.push(*record);
         }
 
-        // Pair those with the same simple name. The remaining records of both sides are all taken
-        // for the same, and so are the remaining leaves.
-        let mut renamed: [[Vec<usize>; 2]; 2] = Default::default();
+        // Types with the same simple name on both sides have only changed their namespace.
+        let mut renamed_records: [Vec<usize>; 2] = Default::default();
+        let mut renamed_leaves: [Vec<usize>; 2] = Default::default();
         for ((is_leaf, _), sides) in by_name {
-            if !self.pair(&sides) {
-                for (unpaired, side) in renamed[usize::from(is_leaf)].iter_mut().zip(sides) {
+            let has_counterpart = self.mark_as_same(&sides);
+            if !has_counterpart {
+                let renamed = if is_leaf { &mut renamed_leaves } else { &mut renamed_records };
+                for (unpaired, side) in renamed.iter_mut().zip(sides) {
                     unpaired.extend(side);
                 }
             }
         }
-        for sides in &renamed {
-            self.pair(sides);
-        }
-        Ok(())
+
+        // Nothing tells which of the remaining types became which, so they all count as one.
+        self.mark_as_same(&renamed_records);
+        self.mark_as_same(&renamed_leaves);
     }
 
     /// Takes all records of both sides for the same, if neither side is empty. Returns whether it
     /// did.
-    fn pair(&mut self, sides: &[Vec<usize>; 2]) -> bool {
+    fn mark_as_same(&mut self, sides: &[Vec<usize>; 2]) -> bool {
         let [first, second] = sides;
         if first.is_empty() || second.is_empty() {
             return false;
@@ -224,7 +248,7 @@ pub(super) fn is_named(
     field: &Field,
     work: &mut Work,
 ) -> Result<bool, SchemaError> {
-    if paths.words() == 0 {
+    if paths.is_empty() {
         return Ok(false);
     }
 
@@ -242,7 +266,7 @@ pub(super) fn is_named(
 }
 
 /// Numbers the records and the fields of all outlines in their order, and joins those that are the
-/// same. `subjects` has the format and the subject of each outline.
+/// same in different versions. `subjects` has the format and the subject of each outline.
 fn join_versions<'a>(
     outlines: &'a [Outline],
     subjects: &[(Format, &str)],
@@ -251,31 +275,36 @@ fn join_versions<'a>(
     let mut lineage = Lineage::default();
     let mut by_name = HashMap::new();
     let mut by_subject = HashMap::new();
-    for (outline, subject) in outlines.iter().zip(subjects) {
+    for (outline, subject @ (format, _)) in outlines.iter().zip(subjects) {
         let base = lineage.members.len();
         let mut last = None;
         for record in &outline.0 {
             let id = lineage.add(record, base);
+            // Types of one format that share a full name or an alias are the same.
             for name in &record.names {
-                let other = by_name.insert((subject.0, name), id);
-                lineage.same_records.extend(other.map(|other| (id, other)));
+                if let Some(other) = by_name.insert((*format, name), id) {
+                    lineage.same_records.push((id, other));
+                }
             }
             last = Some(id);
         }
 
         // The last record holds the whole value, which is the same in all versions of a subject.
-        let other = last.and_then(|id| by_subject.insert(subject, id));
-        lineage.same_records.extend(last.zip(other));
+        if let Some(id) = last
+            && let Some(other) = by_subject.insert(subject, id)
+        {
+            lineage.same_records.push((id, other));
+        }
 
         // One version at a time, so that each is compared with all before it.
-        lineage.settle(work)?;
+        lineage.join_pending(work)?;
     }
     Ok(lineage)
 }
 
-/// Finds the hidden fields of each outline: those that any version tags, by a tag on the field, on
-/// its record or on a leaf type that it holds, or by one of `paths`. `subjects` has the format and
-/// the subject of each outline.
+/// Finds the hidden fields of each outline. A field is hidden if any version has a hidden tag on the
+/// field itself, on its record, or on an enum or fixed type of its values, or if one of `paths`
+/// names it. `subjects` has the format and the subject of each outline.
 pub(super) fn trace(
     outlines: &[Outline],
     subjects: &[(Format, &str)],
@@ -284,6 +313,7 @@ pub(super) fn trace(
 ) -> Result<Traced, SchemaError> {
     let mut lineage = join_versions(outlines, subjects, work)?;
 
+    // Find the class of each type, and the classes that any version tags.
     let mut classes = Vec::new();
     let mut tagged_types = HashSet::new();
     let mut ids = 0..;
@@ -298,30 +328,33 @@ pub(super) fn trace(
         classes.push(outline_classes);
     }
 
-    // Fields are visited in the order in which they were numbered, so `places.len()` is a field's
-    // number.
-    let mut tagged = HashSet::new();
-    let mut places = Vec::new();
+    // Find the sets of fields that any version tags. The fields are visited in the order in which
+    // they were numbered, so `all_fields.len()` is the number of the current one.
+    let mut tagged_sets = HashSet::new();
+    let mut all_fields = Vec::new();
     for (version, outline) in outlines.iter().enumerate() {
         let is_tagged = |record: usize| tagged_types.contains(&classes[version][record]);
         for (owner, record) in outline.0.iter().enumerate() {
             for (index, field) in record.fields.iter().enumerate() {
-                let set = lineage.fields.find(places.len());
+                let set = lineage.fields.find(all_fields.len());
                 if field.is_tagged
                     || (is_tagged(owner) && !field.names.is_empty())
                     || field.holds.iter().any(|held| outline.0[*held].is_leaf && is_tagged(*held))
                     || is_named(paths, record, field, work)?
                 {
-                    tagged.insert(set);
+                    tagged_sets.insert(set);
                 }
-                places.push((set, version, (owner, index)));
+                all_fields.push((set, version, (owner, index)));
             }
         }
     }
 
+    // Each member of such a set is hidden in its own version.
     let mut hidden = vec![HashSet::new(); outlines.len()];
-    for (_, version, place) in places.into_iter().filter(|(set, ..)| tagged.contains(set)) {
-        hidden[version].insert(place);
+    for (set, version, place) in all_fields {
+        if tagged_sets.contains(&set) {
+            hidden[version].insert(place);
+        }
     }
     Ok(Traced { places: hidden, classes })
 }

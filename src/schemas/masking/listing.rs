@@ -1,4 +1,5 @@
-//! Says which fields a plan hides, for people.
+//! Reports which fields masking hides from a reader and which it shows, so that a person can check
+//! the tags of a subject.
 
 use std::collections::BTreeSet;
 
@@ -25,43 +26,49 @@ pub struct Listing {
 }
 
 impl Tagging {
-    /// Lists the hidden fields of the source at `index`, which has this plan.
+    /// Lists the hidden and the shown fields of one version, and the tag paths that match any of them.
+    /// `index` is the version's position among the sources, and `plan` its compiled plan.
     pub fn list(&self, index: usize, plan: &Plan) -> Result<Listing, SchemaError> {
         let outline = &self.outlines[index];
         let mut listing = Listing::default();
         let mut work = Work::new();
-        let name = |&(owner, field): &Place| {
+        let full_name = |&(owner, field): &Place| {
             let record = &outline.0[owner];
             let names = record.names.first().zip(record.fields[field].names.first());
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
 
-        // Avro and Protobuf have an outline. After this step `fields` has only its hidden fields.
+        // Avro and Protobuf: move the shown fields out of `fields`, which keeps the hidden ones. For JSON
+        // the outline is empty.
         let mut fields = outline.reachable();
         let clear = fields
             .extract_if(.., |(place, ..)| !self.traced.places[index].contains(place))
             .filter(|(_, record, field)| !record.names.is_empty() && !field.names.is_empty());
-        listing.clear.extend(clear.map(|(place, ..)| name(&place)));
-        listing.tagged.extend(fields.iter().map(|(place, ..)| name(place)));
+        listing.clear.extend(clear.map(|(place, ..)| full_name(&place)));
+        listing.tagged.extend(fields.iter().map(|(place, ..)| full_name(place)));
 
+        // A JSON object may allow properties of any name. To see whether a path hides one of those, the
+        // names that occur in the paths are tried.
         let parts = self.paths.iter().flat_map(|(_, path)| path.split('.'));
         let guesses = parts.filter(|part| !part.is_empty() && !part.contains(['$', '*'])).collect();
         match &plan.0 {
             Compiled::Avro(_) => {}
-            Compiled::Protobuf(plan) => listing.ambiguous.extend(plan.ambiguous.iter().map(name)),
+            Compiled::Protobuf(plan) => {
+                listing.ambiguous.extend(plan.ambiguous.iter().map(full_name))
+            }
             Compiled::Json(plan) => listing = plan.list(None, &guesses, &mut work)?,
         }
 
-        // A path is used if it matches a hidden field on its own.
+        // Match each path alone, to find those that hide at least one field.
         for (subject, path) in &self.paths {
             let mut is_used = false;
-            let typed = Paths::new(&[path.trim_start_matches('.').to_owned()].into())?;
+            let as_type_path = Paths::new(&[path.trim_start_matches('.').to_owned()].into())?;
             if let Compiled::Json(plan) = &plan.0 {
-                let only = Paths::new(&[json_path(subject, path)].into())?;
-                is_used = !plan.list(Some(&only), &guesses, &mut work)?.tagged.is_empty();
+                let as_json_path = Paths::new(&[json_path(subject, path)].into())?;
+                is_used = !plan.list(Some(&as_json_path), &guesses, &mut work)?.tagged.is_empty();
             }
             for (_, record, field) in &fields {
-                is_used = is_used || is_named(&typed, record, field, &mut work)?;
+                is_used = is_used || is_named(&as_type_path, record, field, &mut work)?;
             }
             if is_used {
                 listing.used_paths.insert(path.clone());

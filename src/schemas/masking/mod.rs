@@ -1,9 +1,16 @@
-//! Masked fields: finds the fields that have a hidden tag, and rewrites records without their values.
+//! Masking: rewrites records so that a consumer does not get the values of fields such as `ssn`.
 //!
-//! A [`Tagging`] is made from all versions of a subject, and gives a [`Plan`] for each. `paths` matches the paths of
-//! `metadata.tags`. `lineage` follows the types and fields of Avro and Protobuf through the versions. Each format's
-//! `mask` runs its plans, and `listing` explains them. A plan also hides what `approval` does not list, and writes
-//! `pseudonyms` where the tag that hides a field has them.
+//! A schema can give a field tags, such as `PII`: in its text, or by a path in the `metadata.tags`
+//! of a version. A reader can be denied some tags, and a field with such a tag is *hidden*. Its
+//! value is left out, or replaced by a *blank* (null, zero or an empty text), or replaced by a
+//! *pseudonym* (a keyed hash, so that equal values stay equal). A topic can also list the only
+//! fields that may be shown: that list is its [`Approval`], and all other fields are hidden too.
+//!
+//! A tag in one version of a subject counts in all its versions, so the work has three steps:
+//! 1. [`Tagging::new`] reads all versions and finds the hidden fields of each. `lineage` recognizes
+//!    a field of Avro or Protobuf in other versions, and `paths` matches the paths.
+//! 2. [`Tagging::plan`] compiles a [`Plan`] for one version: a table of what to do with each field.
+//! 3. [`Plan::mask`] runs the plan on the bytes of a record, in the `mask` module of the format.
 //!
 //! Invariants:
 //! * A plan copies a value only if no version reaches a tag when it reads these bytes: Avro by names and aliases,
@@ -46,7 +53,8 @@ pub struct Source<'a> {
     pub format: Format,
     /// The text of the schema.
     pub text: &'a str,
-    /// The version's subject. Empty for the subjects of the records themselves, which count as one.
+    /// The version's subject. It is empty for the subjects that the topic's records are written with,
+    /// which all count as one subject, and set for the subjects that these refer to.
     pub subject: &'a str,
     /// The references, as [`Schema::parse`] takes them.
     pub references: Vec<Reference<'a>>,
@@ -107,30 +115,38 @@ fn too_large() -> SchemaError {
 
 /// The hidden fields in all versions of a subject.
 pub struct Tagging {
-    /// The outline of each version; empty for JSON, which is in `graph`.
+    /// The named types and their fields in each version. Empty for JSON, which is in `graph`.
     outlines: Vec<Outline>,
+    /// The hidden fields of each outline, and which types are the same in different versions.
     traced: Traced,
+    /// Protobuf: each message, with all its versions merged.
     catalog: Catalog,
-    /// The index of each Protobuf version, and whether it is of the records' own subjects.
+    /// The index of each Protobuf version, and whether records are written with its subject.
     files: Vec<(usize, bool)>,
+    /// The paths with a hidden tag, as pairs of a subject and a path.
     paths: BTreeSet<(String, String)>,
+    /// JSON: the schema objects of all versions.
     graph: Graph,
     has_hidden: bool,
     bytes: usize,
-    /// For each tag with pseudonyms, the fields that all other tags hide. A field that is hidden, but not there, gets
-    /// the pseudonyms of that tag.
+    /// For each tag with pseudonyms, the tagging as it would be if that tag were not hidden. A field
+    /// that is hidden here but not there is hidden by that tag alone, and so gets its pseudonyms.
     without: Vec<Self>,
     approval: Approval,
 }
 
 impl Tagging {
-    /// Finds the hidden fields. `sources` has the versions of the referenced subjects too. `paths` has the paths that
-    /// any version's metadata gives a hidden tag, each with its subject as in [`Source::subject`].
+    /// Finds the hidden fields in all versions of a subject.
+    ///
+    /// `sources` has these versions, and those of the subjects that they refer to. `paths` has the
+    /// paths to which any version's metadata gives a hidden tag, each after its subject as in
+    /// [`Source::subject`].
     pub fn new(
         hidden: Hidden<'_>,
         sources: &[Source<'_>],
         paths: &[(&str, &str)],
     ) -> Result<Self, SchemaError> {
+        // Read each version: Avro and Protobuf into an outline of their types, JSON into the graph.
         let mut outlines = Vec::new();
         let mut graph = Graph::default();
         let mut bytes = 0;
@@ -155,7 +171,7 @@ impl Tagging {
             });
         }
 
-        // Avro and Protobuf are traced by their types, and JSON by the paths in `json_paths`.
+        // Find the hidden fields of Avro and Protobuf. There a path names a type and its field.
         let mut work = Work::new();
         let subjects: Vec<_> =
             sources.iter().map(|source| (source.format, source.subject)).collect();
@@ -165,7 +181,8 @@ impl Tagging {
             lineage::trace(&outlines, &subjects, &Paths::new(&type_paths)?, &mut work)?;
 
         let mut json_paths = BTreeSet::new();
-        // Between two formats only the name of a field tells that it is the same.
+        // If the subject has changed its format, only the name tells that two fields are the same. So
+        // each name that is hidden anywhere becomes the path `**.name`, and the search is repeated.
         if sources.iter().any(|source| source.format != sources[0].format) {
             let names = outlines.iter().zip(&traced.places).flat_map(|(outline, places)| {
                 places.iter().flat_map(|(owner, index)| &outline.0[*owner].fields[*index].names)
@@ -178,17 +195,20 @@ impl Tagging {
             traced = lineage::trace(&outlines, &subjects, &Paths::new(&type_paths)?, &mut work)?;
         }
 
+        // Find the hidden values of JSON. There a path leads from the record down to a property.
         json_paths.extend(paths.iter().map(|(subject, path)| json_path(subject, path)));
         if !graph.is_empty() {
             graph.finish(Paths::new(&json_paths)?, &mut work)?;
         }
 
-        let files = sources.iter().enumerate().filter(|(index, source)| {
+        let protobuf_versions = sources.iter().enumerate().filter(|(index, source)| {
             source.format == Format::Protobuf && !outlines[*index].0.is_empty()
         });
         Ok(Self {
             catalog: Catalog::new(&outlines, &traced),
-            files: files.map(|(index, source)| (index, source.subject.is_empty())).collect(),
+            files: protobuf_versions
+                .map(|(index, source)| (index, source.subject.is_empty()))
+                .collect(),
             paths: paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect(),
             has_hidden: graph.has_tags() || traced.places.iter().any(|places| !places.is_empty()),
             bytes: graph.bytes() + outlines.iter().map(Outline::bytes).sum::<usize>(),
@@ -207,8 +227,9 @@ impl Tagging {
         Self { bytes, without, approval, ..self }
     }
 
-    /// Returns the ways in which the Protobuf records of `version` may be read: by the versions of
-    /// the records' own subjects, and by those that share a message with it.
+    /// Returns what is needed to find all messages that a Protobuf record of `version` may really
+    /// be. Its producer may have been compiled with any *peer*: a version of a subject that records
+    /// are written with, or a version that shares a top-level message with this one.
     fn readings(&self, version: usize) -> Readings<'_> {
         let messages = |index: usize| {
             let declared_messages = self.outlines[index].0.last().into_iter().flat_map(declared);
@@ -216,8 +237,8 @@ impl Tagging {
         };
         // The classes of a schema that only imports another one come from a version of that.
         let own_classes: HashSet<_> = messages(version).collect();
-        let peers = self.files.iter().filter(|(index, is_own)| {
-            *is_own || messages(*index).any(|class| own_classes.contains(&class))
+        let peers = self.files.iter().filter(|(index, is_record_subject)| {
+            *is_record_subject || messages(*index).any(|class| own_classes.contains(&class))
         });
         let Self { catalog, outlines, traced, .. } = self;
         Readings {
@@ -239,11 +260,13 @@ impl Tagging {
         self.bytes
     }
 
-    /// Compiles the plan for `source`, which was at `index` among the sources.
+    /// Compiles the plan that masks the records of one version. `index` is the position that `source`
+    /// had among the sources of [`Tagging::new`].
     pub fn plan(&self, index: usize, source: &Source<'_>) -> Result<Plan, SchemaError> {
         let places = &self.traced.places[index];
         let mut work = Work::new();
         let approval = &self.approval;
+        // Each format takes its own part of the taggings in which one tag is not hidden.
         let without = self.without.iter();
 
         let compiled = match source.parse()? {
@@ -333,7 +356,8 @@ impl Output<'_> {
 }
 
 impl Plan {
-    /// Appends the masked form of `data`, whose schema `frame` names. Appends nothing if it is unchanged.
+    /// Appends the masked form of `data`, a whole key or value, to `out`. `frame` is its parsed
+    /// prefix, which names the schema. Appends nothing if the outcome says that it is unchanged.
     ///
     /// # Errors
     /// The reason why the record does not fit the schema. Nothing is appended.
@@ -345,6 +369,8 @@ impl Plan {
         out: &mut Vec<u8>,
     ) -> Result<Outcome, &'static str> {
         let start = out.len();
+        // Blanks and pseudonyms can be longer than the values that they replace, so a limit keeps a
+        // crafted record from growing without end.
         let spare = if scratch.pseudonyms.is_empty() { 64 } else { 64 << 10 };
         let output = Output {
             bytes: out,
@@ -352,6 +378,7 @@ impl Plan {
             pseudonyms: &mut scratch.pseudonyms,
         };
 
+        // The schema id, and Protobuf's message indexes, are copied as they are.
         let mut put_prefix = |payload: &[u8]| {
             output.bytes.extend_from_slice(&data[..data.len() - payload.len()]);
         };
@@ -371,6 +398,7 @@ impl Plan {
             }
         };
 
+        // Take back what was written if the record failed, or if the caller can use the original.
         if !result.is_ok_and(|outcome| outcome.is_changed) {
             out.truncate(start);
         }

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Numbers values as they are met.
+/// Gives each distinct value a number: its index in `values`. It also serves as a work list: a loop
+/// walks through `values` by index, and handling one value may append more.
 pub(crate) struct Numbered<T> {
     pub(crate) values: Vec<T>,
     numbers: HashMap<T, usize>,
@@ -14,6 +15,7 @@ impl<T: Clone + Eq + Hash> Numbered<T> {
         Self { numbers: values.iter().cloned().zip(0..).collect(), values }
     }
 
+    /// Returns the number of `value`, which is appended if it is new.
     pub(crate) fn number(&mut self, value: T) -> usize {
         *self.numbers.entry(value).or_insert_with_key(|value| {
             self.values.push(value.clone());

@@ -1,6 +1,11 @@
 //! The paths of `metadata.tags`, such as `**.ssn`. `*` stands for any text without a dot, and `**` for any text.
 //!
-//! All paths are matched at once, with a bit for each place in each of them, so no text is read twice.
+//! A version's metadata uses them to give tags to fields, which masking then hides from a reader.
+//!
+//! All paths are matched at once by the shift-and (bitap) algorithm, so no text is read twice. The
+//! paths lie end to end in a vector of bits, with one *place* for each byte or star, and one for
+//! each path's end. In a *state* of the matcher, a bit is set if the text so far matches its path
+//! up to that place.
 
 use std::collections::BTreeSet;
 
@@ -33,6 +38,7 @@ pub(crate) struct Paths {
     bytes: Vec<u64>,
 }
 
+/// Splits a path into bytes and stars. Adjacent stars are merged into one.
 fn parts(path: &str) -> Vec<Part> {
     let path = path.replace("**.*", "**");
     let mut parts = Vec::new();
@@ -50,6 +56,10 @@ fn parts(path: &str) -> Vec<Part> {
     parts
 }
 
+fn set_bit(bits: &mut [u64], place: usize) {
+    bits[place / 64] |= 1 << (place % 64);
+}
+
 impl Paths {
     /// Compiles `paths` to bit vectors, in which each path has a bit for each of its parts and one
     /// for its end.
@@ -64,27 +74,32 @@ impl Paths {
         let [mut start, mut ends, mut stars, mut deep] = [(); 4].map(|()| vec![0; words]);
         let mut bytes = vec![0; 256 * words];
         let mut place = 0;
-        let set = |bits: &mut [u64], place: usize| bits[place / 64] |= 1 << (place % 64);
 
         for parts in paths.iter().map(|path| parts(path)) {
-            set(&mut start, place);
+            set_bit(&mut start, place);
+            // A leading star may stand for nothing, so a match can also begin behind it.
             if matches!(parts.first(), Some(Part::Name | Part::Deep)) {
-                set(&mut start, place + 1);
+                set_bit(&mut start, place + 1);
             }
             for part in parts {
                 match part {
-                    Part::Byte(byte) => set(&mut bytes[usize::from(byte) * words..], place),
-                    Part::Name | Part::Deep => set(&mut stars, place),
+                    Part::Byte(byte) => set_bit(&mut bytes[usize::from(byte) * words..], place),
+                    Part::Name | Part::Deep => set_bit(&mut stars, place),
                 }
                 if part == Part::Deep {
-                    set(&mut deep, place);
+                    set_bit(&mut deep, place);
                 }
                 place += 1;
             }
-            set(&mut ends, place);
+            set_bit(&mut ends, place);
             place += 1;
         }
         Ok(Self { start, ends, stars, deep, bytes })
+    }
+
+    /// Whether there is no path.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.start.is_empty()
     }
 
     /// The length of a state; 0 if there is no path.
@@ -100,6 +115,7 @@ impl Paths {
     /// Moves `state` over `text`. Returns whether a path matches all the text so far.
     pub(crate) fn advance(&self, state: &mut [u64], text: &[u8]) -> bool {
         for &byte in text {
+            // A place that expects this byte moves on by one. A star consumes the byte and stays.
             let having = &self.bytes[usize::from(byte) * self.words()..];
             let staying = if byte == b'.' { &self.deep } else { &self.stars };
             let mut carry = 0;

@@ -1,4 +1,9 @@
-//! Masks Protobuf: copies the fields that the schema names and that are not hidden. `tags` compiles the plan.
+//! Masks Protobuf records: drops the *hidden* fields, which have a tag such as `PII` that the reader
+//! may not see, and the fields that the schema lacks. [`crate::masking`] gives the overview.
+//!
+//! A hidden field gets a *pseudonym* (a keyed hash) if its tag has those, and a *blank* (an empty
+//! value) if it is required. `tags` compiles the plan, which has a [`Layout`] for each message.
+//! `readings` explains why the bytes of a record may be another message than its prefix says.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -34,7 +39,8 @@ pub(super) struct Layout {
     pub(super) fields: Vec<(i32, Action)>,
     /// The numbers that any version of the message has, in order.
     pub(super) numbers: Vec<i32>,
-    /// The numbers that are dropped from a whole record if it has a number that no version has.
+    /// The numbers under which a message declared beside this one hides something. They are dropped too
+    /// if the record has a number that no version has, since it may then be such a message.
     pub(super) suspects: BTreeSet<i32>,
     /// The hidden fields that are required, with empty values.
     pub(super) blank: Vec<u8>,
@@ -75,13 +81,16 @@ impl ProtobufPlan {
     pub(crate) fn message_of<'a>(&self, frame: &Frame<'a>) -> Result<(usize, &'a [u8]), Misfit> {
         let mut position = &self.positions[0];
         let payload = frame.follow_indexes(|index| {
-            position = &self.positions[*position.1.get(index)?];
+            let (_, nested) = position;
+            position = &self.positions[*nested.get(index)?];
             Some(())
         });
-        Ok((position.0, payload.ok_or("its message indexes name no message of its schema")?))
+        let (layout, _) = position;
+        Ok((*layout, payload.ok_or("its message indexes name no message of its schema")?))
     }
 
-    /// Copies the message in `payload` to `out`, without the fields that `layout` hides or lacks.
+    /// Copies the message in `payload` to `out`, without its hidden and its unknown fields. `layout` is
+    /// the index of that message's layout.
     pub(crate) fn run(
         &self,
         layout: usize,
@@ -90,19 +99,24 @@ impl ProtobufPlan {
     ) -> Result<Outcome, Misfit> {
         let start = out.bytes.len();
         let outermost = &self.layouts[layout];
-        let mut run =
-            Run { plan: self, out, has_dropped: false, is_foreign: false, is_wary: false };
+        let mut run = Run {
+            plan: self,
+            out,
+            has_dropped: false,
+            has_unknown_number: false,
+            drops_suspects: false,
+        };
         run.message(layout, payload, 0)?;
 
         // An unknown number shows that the record may be another message than its indexes say. Mask
         // it again, without the fields that such a message may hide.
-        if run.is_foreign && !outermost.suspects.is_empty() {
+        if run.has_unknown_number && !outermost.suspects.is_empty() {
             run.out.bytes.truncate(start);
-            run.is_wary = true;
+            run.drops_suspects = true;
             run.message(layout, payload, 0)?;
         }
 
-        let has_hidden = outermost.has_hidden || run.is_wary;
+        let has_hidden = outermost.has_hidden || run.drops_suspects;
         Ok(Outcome {
             is_changed: has_hidden || run.has_dropped,
             has_hidden,
@@ -111,7 +125,7 @@ impl ProtobufPlan {
     }
 
     /// The action for the value of an `Any`, which is dropped unless the schema has its type.
-    fn packed(&self, bytes: &[u8]) -> Result<Action, Misfit> {
+    fn any_value_action(&self, bytes: &[u8]) -> Result<Action, Misfit> {
         let mut input = Input(bytes);
         let mut url = &[][..];
         while let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? {
@@ -129,34 +143,37 @@ struct Run<'a, 'o> {
     out: Output<'o>,
     has_dropped: bool,
     /// Whether a number was met that no version has.
-    is_foreign: bool,
+    has_unknown_number: bool,
     /// Whether the suspects of the outermost message are dropped.
-    is_wary: bool,
+    drops_suspects: bool,
 }
 
 impl Run<'_, '_> {
-    /// Masks one message by the layout with the index `layout`. Runs of fields that are kept are
-    /// copied in one piece.
+    /// Appends the masked form of the message in `bytes`, by the layout with the index `layout`.
+    /// Adjacent fields that pass unchanged are copied in one piece.
     fn message(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
         if depth > VALUE_DEPTH_MAX {
             return Err(TOO_DEEP);
         }
         let plan = self.plan;
         let layout = &plan.layouts[layout];
-        let packed = if layout.is_any { Some(plan.packed(bytes)?) } else { None };
+        // The content of an `Any` is a message of the type that its URL names.
+        let any_action = if layout.is_any { Some(plan.any_value_action(bytes)?) } else { None };
 
         // `pending` begins at the first byte that is neither copied nor dropped.
         let mut input = Input(bytes);
         let mut pending = bytes;
-        let is_wary = self.is_wary && depth == 0;
+        let drops_suspects = self.drops_suspects && depth == 0;
         loop {
-            let before = input.0.len();
+            let unread_before = input.0.len();
             let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? else { break };
-            let action = match (layout.action(number), packed) {
-                _ if is_wary && layout.suspects.contains(&number) => Action::Drop,
-                (Action::Copy { .. }, Some(packed)) if number == ANY_VALUE => packed,
+            let action = match (layout.action(number), any_action) {
+                _ if drops_suspects && layout.suspects.contains(&number) => Action::Drop,
+                (Action::Copy { .. }, Some(any_action)) if number == ANY_VALUE => any_action,
                 (action, _) => action,
             };
+
+            // A field that passes unchanged stays in `pending`.
             if let Action::Copy { wire_type, may_be_packed } = action
                 && (raw.wire_type() == wire_type || (may_be_packed && matches!(raw, Raw::Bytes(_))))
             {
@@ -164,36 +181,40 @@ impl Run<'_, '_> {
             }
 
             // This field changes, so copy all that precedes it.
-            self.out.bytes.extend_from_slice(&pending[..pending.len() - before]);
+            self.out.bytes.extend_from_slice(&pending[..pending.len() - unread_before]);
             pending = input.0;
-            let tag = u64::from(number.unsigned_abs()) << 3 | raw.wire_type();
+            let field_key = u64::from(number.unsigned_abs()) << 3 | raw.wire_type();
             match (action, raw) {
                 (Action::Hash(tag, kind), raw) => self.hash(number, tag, kind, raw)?,
                 (Action::Enter(inner), Raw::Bytes(bytes)) => {
-                    write_varint(tag, self.out.bytes);
+                    write_varint(field_key, self.out.bytes);
                     self.with_length(inner, bytes, depth + 1)?;
                 }
                 (Action::Enter(inner), Raw::Group(bytes)) => {
-                    write_varint(tag, self.out.bytes);
+                    write_varint(field_key, self.out.bytes);
                     self.message(inner, bytes, depth + 1)?;
-                    write_varint(tag + 1, self.out.bytes);
+                    // The wire type that ends a group follows the one that starts it.
+                    write_varint(field_key + 1, self.out.bytes);
                 }
-                // No compatible change leads to this, so the other numbers may mean anything too.
+                // The wire type is wrong, which no compatible change of a schema causes. So another message was
+                // written, and any of its numbers may hold a hidden value.
                 (Action::Copy { .. } | Action::Enter(_), _) if plan.hides_any => {
                     return Err("a field has another wire type than its schema");
                 }
                 _ => {
                     self.has_dropped = true;
-                    self.is_foreign |= layout.numbers.binary_search(&number).is_err();
+                    self.has_unknown_number |= layout.numbers.binary_search(&number).is_err();
                 }
             }
         }
 
         self.out.bytes.extend_from_slice(pending);
+        // Required fields that were dropped come last, with empty values.
         if layout.blank.is_empty() { Ok(()) } else { self.out.put_blank(&layout.blank) }
     }
 
-    /// Appends a field with the pseudonym of its value. Packed numbers become a field each, which readers accept too.
+    /// Appends the field `number` with the pseudonym of its value `raw`, which has the type `kind`. `tag`
+    /// is the index of the tag whose key computes the pseudonym.
     fn hash(&mut self, number: i32, tag: usize, kind: Scalar, raw: Raw<'_>) -> Result<(), Misfit> {
         let pseudonyms = &mut self.out.pseudonyms[tag];
         let mut pseudonym = |value: i128| pseudonyms.number(value).cast_unsigned();
@@ -206,21 +227,19 @@ impl Run<'_, '_> {
             (Scalar::Int64, Raw::Varint(bits)) => Raw::Varint(pseudonym(bits.cast_signed().into())),
             (Scalar::Uint64, Raw::Varint(bits)) => Raw::Varint(pseudonym(bits.into())),
             (Scalar::Sint64, Raw::Varint(bits)) => {
+                // Undo the zigzag encoding, and redo it for the pseudonym, which is never negative.
                 Raw::Varint(pseudonym(i128::from(bits >> 1) ^ -i128::from(bits & 1)) << 1)
             }
             (Scalar::Fixed64, Raw::Fixed64(bits)) => Raw::Fixed64(pseudonym(bits.into())),
             (Scalar::Sfixed64, Raw::Fixed64(bits)) => {
                 Raw::Fixed64(pseudonym(bits.cast_signed().into()))
             }
+            // A packed list of numbers. Each becomes a field of its own, which readers accept too.
             (_, Raw::Bytes(packed)) => {
                 let mut input = Input(packed);
                 while !input.0.is_empty() {
-                    self.hash(
-                        number,
-                        tag,
-                        kind,
-                        input.bare(Raw::zero(kind).wire_type()).map_err(|_| CUT_OFF)?,
-                    )?;
+                    let element = input.bare(Raw::zero(kind).wire_type()).map_err(|_| CUT_OFF)?;
+                    self.hash(number, tag, kind, element)?;
                 }
                 return Ok(());
             }
@@ -228,10 +247,12 @@ impl Run<'_, '_> {
         };
 
         hashed.put(number, self.out.bytes);
+        // This appends nothing, and only checks that the output has not grown too much.
         self.out.put_blank(&[])
     }
 
-    /// Appends a message behind its length, in the shortest form: a longer one would tell the former length.
+    /// Appends the masked form of a nested message, after its new length. The length takes the fewest
+    /// bytes possible, since padding would tell how long the message was with its hidden values.
     fn with_length(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
         let start = self.out.bytes.len();
         // Most lengths take one byte.

@@ -1,5 +1,9 @@
 //! Finds all the messages that the bytes of a Protobuf record may be.
 //!
+//! Masking removes *hidden* fields, those with a tag that the reader may not see, by their numbers.
+//! So it must know which message a record is. The record's prefix has a schema id and *message
+//! indexes*: `[1, 0]` is the first message declared within the second message of the file.
+//!
 //! A serializer takes the schema id from the registry, but the message indexes and the bytes from
 //! the generated code that it was compiled with. So the indexes may refer to any version, and may
 //! or may not count the entries of maps. A field passes only if its number is harmless in each
@@ -18,6 +22,9 @@ use crate::masking::Work;
 use crate::masking::lineage::{Outline, Record, Traced};
 
 pub(super) const ANY: &str = "google.protobuf.Any";
+
+/// In the result of `Readings::hiders`, stands for every field number. No field has the number 0.
+const ALL_NUMBERS: i32 = 0;
 
 /// Some of [`Traced::classes`].
 pub(super) type Classes = BTreeSet<usize>;
@@ -51,8 +58,8 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// Merges the versions of each message, and finds the messages that may hide a field. If
-    /// anything is hidden, an `Any` may hold it.
+    /// Merges the versions of each message into its class, and finds the classes that have a hidden
+    /// field at any depth.
     pub(crate) fn new(outlines: &[Outline], traced: &Traced) -> Self {
         let mut by_class = HashMap::<usize, Class>::new();
         let mut to_mark = Vec::new();
@@ -63,12 +70,15 @@ impl Catalog {
                 outline.0.iter().enumerate().filter(|(_, record)| !record.is_leaf)
             {
                 let class = classes[owner];
+                // A tag on a message hides all its fields. An `Any` may hold any message, so it counts as
+                // tagged as soon as anything is hidden.
                 if record.is_tagged || (has_hidden && record.names.iter().any(|name| name == ANY)) {
                     by_class.entry(class).or_default().is_opaque = true;
                     to_mark.push(class);
                 }
 
                 for (index, field) in record.fields.iter().enumerate() {
+                    // The field without a number only lists the messages declared within this one.
                     let Some(number) = field.number else { continue };
                     let usage =
                         by_class.entry(class).or_default().numbers.entry(number).or_default();
@@ -85,7 +95,8 @@ impl Catalog {
             }
         }
 
-        // A message that holds a hiding message may hide something too.
+        // Spread the mark from each class with a hidden field to the classes that contain it. `append`
+        // empties `holders`, so a recursive message ends the loop too.
         while let Some(class) = to_mark.pop() {
             let class = by_class.entry(class).or_default();
             class.may_hide = true;
@@ -101,7 +112,7 @@ impl Catalog {
     }
 }
 
-/// The other readings of the records of one version.
+/// What is needed to find the messages that the records of one version may really be.
 pub(crate) struct Readings<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) outlines: &'a [Outline],
@@ -111,13 +122,14 @@ pub(crate) struct Readings<'a> {
     pub(crate) peers: Vec<usize>,
 }
 
-/// The meaning of some message indexes.
+/// What one list of message indexes may stand for.
 pub(super) struct Position {
     /// The message of the version itself.
     pub(super) message: usize,
     /// The other messages with hidden fields that these indexes may name.
     pub(super) rivals: Classes,
-    /// Its numbers under which a message beside it, in any version, may hide something.
+    /// The field numbers of `message` under which a message declared beside it, in any version, may hide
+    /// something.
     pub(super) suspects: Vec<i32>,
     /// The position for each next index.
     pub(super) nested: Vec<usize>,
@@ -166,9 +178,9 @@ impl Readings<'_> {
             .flat_map(|class| class.numbers.keys().copied())
     }
 
-    /// Returns, for each field number, the messages that may hide something under it, among those
-    /// declared in `outers`. The number 0 stands for all numbers. `outers` has pairs of a version
-    /// and a message or file in it.
+    /// Looks at the messages that are declared directly within `outers`, and returns for each field
+    /// number the classes that hide something under it. A class that is tagged as a whole is listed
+    /// under [`ALL_NUMBERS`]. `outers` has pairs of a version and the index of a message or file in it.
     fn hiders(
         &self,
         outers: &BTreeSet<(usize, usize)>,
@@ -190,27 +202,28 @@ impl Readings<'_> {
                 }
             }
             if class.is_opaque {
-                hiders.entry(0).or_default().insert(id);
+                hiders.entry(ALL_NUMBERS).or_default().insert(id);
             }
         }
         Ok(hiders)
     }
 
-    /// Builds the tree of all message indexes that a record of this version may have, breadth
-    /// first. Its first position is the file.
+    /// Builds the tree of all lists of message indexes that a record of this version may have, breadth
+    /// first. The first position is the empty list, which stands for the file.
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
+        // The last entry of an outline stands for the file.
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);
         let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
 
-        // Each entry becomes the position with the same index. It has the message of this version,
-        // the messages of all peers that the same indexes may mean, and the suspect numbers.
-        let mut open = vec![(file(self.version).1, files, Vec::new())];
+        // Each entry of the queue becomes the position with the same index. It has the message that the
+        // indexes name in this version, the messages that they may name in all peers, and the suspects.
+        let mut queue = vec![(file(self.version).1, files, Vec::new())];
         let mut positions = Vec::new();
         while let Some((message, meant, suspects)) =
-            open.get_mut(positions.len()).map(std::mem::take)
+            queue.get_mut(positions.len()).map(std::mem::take)
         {
             let record = &self.outlines[self.version].0[message];
-            let first = open.len();
+            let first_child = queue.len();
             let nested = declared(record);
             let hiders = self.hiders(&meant, work)?;
 
@@ -220,9 +233,12 @@ impl Readings<'_> {
                 let inner = self.meant_by(index, &meant, work)?;
                 work.spend(128)?;
 
+                // An index beyond the declared messages must have counted the implied ones.
                 let position =
                     if index < nested.len() { index } else { index.saturating_sub(record.implied) };
                 let child = nested[position];
+
+                // A number is suspect if a message beside the child hides something under it.
                 let class = self.traced.classes[self.version][child];
                 let has_other_hider = |number| {
                     hiders
@@ -231,8 +247,8 @@ impl Readings<'_> {
                 };
                 let suspects = self
                     .numbers(child)
-                    .filter(|number| has_other_hider(*number) || has_other_hider(0));
-                open.push((child, inner, suspects.collect()));
+                    .filter(|number| has_other_hider(*number) || has_other_hider(ALL_NUMBERS));
+                queue.push((child, inner, suspects.collect()));
             }
 
             let classes =
@@ -242,7 +258,7 @@ impl Readings<'_> {
                 message,
                 rivals,
                 suspects,
-                nested: (first..open.len()).collect(),
+                nested: (first_child..queue.len()).collect(),
             });
         }
         Ok(positions)

@@ -1,4 +1,9 @@
 //! Reads Confluent's tags in the options of a schema, and compiles the plan that `mask` runs.
+//!
+//! Masking removes from a record the *hidden* fields: those with a tag, such as `PII`, that the
+//! reader may not see. [`crate::masking`] gives the overview. A record's bytes may be another message
+//! than its prefix says. Such a message is a *rival* (see `readings`), and a field is also hidden if
+//! a rival hides its number.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -74,9 +79,10 @@ impl<'a> Messages<'a> {
         self.declared(package, &file.messages)
     }
 
-    /// The full name, the fields and the nested messages of a node. Adds the nodes that these lead to.
+    /// Returns the full name of the node `index`, its fields, and the indexes of the messages declared
+    /// within it. Nodes that are met for the first time are numbered, to be visited later.
     fn visit(&mut self, index: usize) -> (String, Vec<Slot<'a>>, Vec<usize>) {
-        let (id, map) = self.nodes.values[index];
+        let (id, map_field) = self.nodes.values[index];
         let scope = self.root.at(id);
         let Some(message) = scope.message() else { return Default::default() };
 
@@ -91,7 +97,8 @@ impl<'a> Messages<'a> {
             slots.push(Slot { name, number, kind, holds, options, column });
         };
 
-        if let Some(field) = map.map(|index| &message.fields[index])
+        // On the wire, the entry of a map is a message with the fields `key = 1` and `value = 2`.
+        if let Some(field) = map_field.map(|index| &message.fields[index])
             && let Type::Map(key, value) = &field.kind
         {
             add_slot(self, "key", 1, &Type::Scalar(*key), &[][..], None);
@@ -141,20 +148,24 @@ struct State {
 }
 
 impl ProtobufSchema {
-    /// Returns the outline of this schema: the messages, each with a last field that holds its
-    /// nested messages, then the enums, and a last record that holds the top-level messages.
+    /// Reduces this schema to its named types, their fields and their hidden tags, which is the form in
+    /// which versions are compared. First come the messages, each with an extra last field that holds
+    /// the messages declared within it. Then come the enums, and a last entry that holds the top-level
+    /// messages.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
         let mut messages = Messages::new(self);
         let mut records = Vec::new();
         let mut enums = Numbered::new(Vec::new());
         let outermost = Field { holds: messages.outermost(self), ..Field::default() };
 
-        for ((name, slots, nested), &(id, map)) in
-            messages.visit_all().into_iter().zip(&messages.nodes.values)
+        let visited = messages.visit_all();
+        for ((name, slots, nested), &(id, map_field)) in
+            visited.into_iter().zip(&messages.nodes.values)
         {
             // The entry of a map has no declaration of its own.
-            let message = if map.is_none() { messages.root.at(id).message() } else { None };
+            let message = if map_field.is_none() { messages.root.at(id).message() } else { None };
             let fields = slots.iter().map(|slot| {
+                // The enums follow all messages in the outline.
                 let leaf = match slot.kind {
                     Kind::Enum(id) => Some(messages.nodes.values.len() + enums.number(id)),
                     _ => None,
@@ -169,22 +180,23 @@ impl ProtobufSchema {
                 }
             });
 
-            let written = message.into_iter().flat_map(|message| &message.fields);
+            let declared_fields = message.into_iter().flat_map(|message| &message.fields);
+            let implied = declared_fields
+                .filter(|field| matches!(field.kind, Type::Map(..) | Type::Group(_)))
+                .count();
             records.push(Record {
                 names: vec![name],
                 fields: fields.chain([Field { holds: nested, ..Field::default() }]).collect(),
                 is_tagged: message.is_some() && is_type_tagged(messages.root.at(id), hidden),
                 is_leaf: false,
-                implied: written
-                    .filter(|field| matches!(field.kind, Type::Map(..) | Type::Group(_)))
-                    .count(),
+                implied,
             });
             for declared in message.into_iter().flat_map(|message| &message.enums) {
                 enums.number(messages.root.at(id).child(&declared.name).id);
             }
         }
 
-        // Only other schemas may use these.
+        // Add the top-level enums that no field uses too: a schema that imports this one may use them.
         for declared in &self.file.enums {
             enums.number(self.package().child(&declared.name).id);
         }
@@ -198,9 +210,11 @@ impl ProtobufSchema {
         Outline(records)
     }
 
-    /// Compiles a layout for each message, and one more for each set of other messages that its
-    /// bytes may be. `without` has, for each tag with pseudonyms, the readings under all other
-    /// hidden tags.
+    /// Compiles the plan that masks the records of this schema. It has a layout for each message, and
+    /// more for a message that occurs with different rivals or approved fields.
+    ///
+    /// `approval` is the topic's list of the fields that may be shown. `without` has, for each tag with
+    /// pseudonyms, the readings as they would be if that tag were not hidden.
     pub(crate) fn plan(
         &self,
         readings: &Readings<'_>,
@@ -209,6 +223,7 @@ impl ProtobufSchema {
         work: &mut Work,
     ) -> Result<ProtobufPlan, SchemaError> {
         let mut nodes = Messages::new(self);
+        // The result is not needed, but the call numbers the messages as `outline` does.
         nodes.outermost(self);
         let messages = nodes.visit_all();
 
@@ -217,8 +232,8 @@ impl ProtobufSchema {
             |message| State { message, rivals: Classes::new(), approval: Approval::All };
         let mut states = Numbered::new((0..messages.len()).map(plain_state).collect());
 
-        // Each list of message indexes gets a layout. The first position is the file, which has
-        // none.
+        // A record's prefix names its message by a list of indexes. Each possible list gets a layout.
+        // The first position is the empty list: it stands for the file, and its layout is only a filler.
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let mut positions = Vec::new();
         for (index, position) in readings.positions(work)?.into_iter().enumerate() {
@@ -246,24 +261,27 @@ impl ProtobufSchema {
             let scope = nodes.root.at(nodes.nodes.values[index].0);
             work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + state.approval.cost() / 16))?;
 
-            // Fields that only a rival has are dropped as unknown. The mark must not tell whether they were set.
+            // A field that only a rival has is dropped as unknown. So with rivals every record counts as
+            // having hidden fields, or the outcome would tell whether such a field was set.
             let mut layout =
                 Layout { is_any: name == ANY, has_hidden: !rivals.is_empty(), ..Layout::default() };
             for (field, slot) in slots.iter().enumerate() {
-                let shown = action(name, slot, &state, readings, without, &mut states);
-                layout.has_hidden |= matches!(shown, None | Some(Action::Hash(..)));
-                if shown.is_none()
-                    && !readings.traced.places[readings.version].contains(&(index, field))
-                {
-                    ambiguous.insert((index, field));
+                let field_action = action(name, slot, &state, readings, without, &mut states);
+                layout.has_hidden |= matches!(field_action, None | Some(Action::Hash(..)));
+                if field_action.is_none() {
+                    let is_tagged =
+                        readings.traced.places[readings.version].contains(&(index, field));
+                    if !is_tagged {
+                        ambiguous.insert((index, field));
+                    }
+                    // A parser would refuse the message without a required field.
+                    if let Some(column) = slot.column
+                        && scope.table().required.binary_search(&field).is_ok()
+                    {
+                        put_empty(scope, column, 0, &mut layout.blank, work)?;
+                    }
                 }
-                if let Some(column) = slot.column
-                    && shown.is_none()
-                    && scope.table().required.binary_search(&field).is_ok()
-                {
-                    put_empty(scope, column, 0, &mut layout.blank, work)?;
-                }
-                layout.fields.push((slot.number, shown.unwrap_or(Action::Drop)));
+                layout.fields.push((slot.number, field_action.unwrap_or(Action::Drop)));
             }
 
             layout.suspects = suspects.remove(&layouts.len()).unwrap_or_default();
@@ -283,7 +301,9 @@ impl ProtobufSchema {
     }
 }
 
-/// Returns the action for a field of the message named `owner`, or `None` if the field is blanked.
+/// Decides what happens to the field `slot` of the message named `owner`. Returns `None` if the field
+/// is hidden and gets no pseudonym. For a field that holds a message, adds that message's state to
+/// `states`.
 fn action(
     owner: &str,
     slot: &Slot<'_>,
@@ -294,13 +314,16 @@ fn action(
 ) -> Option<Action> {
     let State { message, rivals, approval } = state;
 
-    // A timestamp, a wrapper and the entry of a map have no fields that a person would list.
+    // A list of approved fields treats a timestamp, a wrapper and the entry of a map as one value:
+    // their inner fields share the approval of the field that holds them.
     let is_plain = owner.strip_prefix("google.protobuf.").is_some_and(|name| {
         matches!(name, "Timestamp" | "Duration")
             || (name.ends_with("Value") && !matches!(name, "Value" | "ListValue"))
     });
     let field_approval =
         if is_plain || slot.column.is_none() { approval.clone() } else { approval.of(slot.name) };
+    // Hide a field that the list does not approve. An `Any` may hold any message, so it needs the
+    // approval of everything within it.
     if field_approval.is_empty()
         || (slot.holds.is_none() && !field_approval.is_listed())
         || (owner == ANY && *approval != Approval::All)
@@ -308,6 +331,8 @@ fn action(
         return None;
     }
 
+    // `held` is `None` if this message or a rival hides the number. Otherwise it has the messages
+    // with hidden fields that the number may hold, which become the rivals of the nested message.
     match (readings.held(*message, rivals, slot.number), slot.holds, slot.kind) {
         (Some(held), Some(inner), _) => {
             let rivals = readings.rivals(inner, held);
@@ -321,10 +346,12 @@ fn action(
         // A hidden scalar gets the pseudonyms of the first tag without which it would be shown.
         (None, None, Kind::Scalar(kind)) => {
             use Scalar::{Bytes, Fixed64, Int64, Sfixed64, Sint64, Uint64};
-            if !matches!(
+            // Smaller numbers have too few values for pseudonyms that do not collide.
+            let can_be_hashed = matches!(
                 kind,
                 Scalar::String | Bytes | Int64 | Uint64 | Sint64 | Fixed64 | Sfixed64
-            ) {
+            );
+            if !can_be_hashed {
                 return None;
             }
             let tag = without.iter().position(|others| {
@@ -346,7 +373,8 @@ fn copy(slot: &Slot<'_>, may_be_message: bool) -> Option<Action> {
     }
 }
 
-/// Appends a required field of the message `scope` with an empty value.
+/// Appends the required field `column` of the message `scope` with an empty value: zero, the first
+/// constant of an enum, or a message that has only its own required fields.
 fn put_empty(
     scope: Scope<'_>,
     column: &Column,
