@@ -175,6 +175,7 @@ impl Comparison {
     fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         let mut path = String::new();
+        // The root pair has the number 0.
         let mut seen = HashSet::from([0]);
         // Each entry has a pair's remaining reasons, and the length of the path that leads to the
         // pair.

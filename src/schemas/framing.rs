@@ -36,6 +36,7 @@ impl<'a> Frame<'a> {
     pub fn read(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Self, SchemaError> {
         let place = if header.is_some() { "the header with the schema id" } else { "the data" };
         let bytes = header.unwrap_or(data);
+
         let id_and_rest = match bytes {
             [] => None,
             [0, rest @ ..] => rest
@@ -50,13 +51,15 @@ impl<'a> Frame<'a> {
                 )));
             }
         };
+
         let (id, rest) = id_and_rest.ok_or_else(|| {
             SchemaError::invalid(format!(
                 "{place} has {} bytes, too few for a schema id",
                 bytes.len()
             ))
         })?;
-        Ok(Self { id, rest, bare: header.map(|_| data) })
+        let bare = if header.is_some() { Some(data) } else { None };
+        Ok(Self { id, rest, bare })
     }
 
     /// The indexes of the message, which only Protobuf has, and the data without its prefix.

@@ -68,13 +68,14 @@ pub(crate) fn indented(text: &str) -> Option<String> {
     Some(out)
 }
 
+/// Ends the line with `mark`, and indents the next one for the level `depth`.
+fn begin_line(mark: char, depth: usize, out: &mut String) {
+    out.extend([mark, '\n']);
+    out.push_str(&"  ".repeat(depth));
+}
+
 /// Appends `json` to `out`, with its nested lines indented for the level `depth`.
 fn indent(json: &Json, depth: usize, out: &mut String) {
-    let begin_line = |mark: char, depth: usize, out: &mut String| {
-        out.extend([mark, '\n']);
-        out.push_str(&"  ".repeat(depth));
-    };
-
     let close = match json {
         Json::Array(items) if !items.is_empty() => {
             for (index, item) in items.iter().enumerate() {

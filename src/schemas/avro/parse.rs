@@ -128,6 +128,7 @@ impl Parser {
         let name = required(json, owner, "name", "a string", Json::as_str)?;
         self.check_name(name)?;
 
+        // The order may be absent, or present but no string. The default, ascending, is stored as `None`.
         let order = json.get("order").map(|order| order.as_str().map(str::to_ascii_lowercase));
         let order = match order.as_ref().map(Option::as_deref) {
             None | Some(Some("ascending")) => None,
@@ -270,27 +271,32 @@ impl Parser {
         }
     }
 
+    /// Whether two uses of types are the same. Named types must be the very same definition.
+    fn is_same_id(&self, a: Id, b: Id) -> bool {
+        let first = &self.types[a];
+        let second = &self.types[b];
+        a == b || (first.name.is_none() && second.name.is_none() && self.is_same(first, second))
+    }
+
+    fn is_same_field(&self, a: &Field, b: &Field) -> bool {
+        (&a.name, &a.default, a.order) == (&b.name, &b.default, b.order)
+            && same_properties(&a.properties, &b.properties)
+            && self.is_same_id(a.id, b.id)
+    }
+
     /// Whether two definitions are the same but for docs and aliases.
     fn is_same(&self, a: &Type, b: &Type) -> bool {
-        let same_ids = |a: &Id, b: &Id| {
-            let first = &self.types[*a];
-            let second = &self.types[*b];
-            a == b || (first.name.is_none() && second.name.is_none() && self.is_same(first, second))
-        };
-        let same_fields = |(a, b): (&Field, &Field)| {
-            (&a.name, &a.default, a.order) == (&b.name, &b.default, b.order)
-                && same_properties(&a.properties, &b.properties)
-                && same_ids(&a.id, &b.id)
-        };
-
         let same_kinds = match (&a.kind, &b.kind) {
             (Kind::Primitive(a), Kind::Primitive(b)) => a == b,
-            (Kind::Array(a), Kind::Array(b)) | (Kind::Map(a), Kind::Map(b)) => same_ids(a, b),
+            (Kind::Array(a), Kind::Array(b)) | (Kind::Map(a), Kind::Map(b)) => {
+                self.is_same_id(*a, *b)
+            }
             (Kind::Union(a), Kind::Union(b)) => {
-                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_ids(a, b))
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| self.is_same_id(*a, *b))
             }
             (Kind::Record(a), Kind::Record(b)) => {
-                a.fields.len() == b.fields.len() && a.fields.iter().zip(&b.fields).all(same_fields)
+                a.fields.len() == b.fields.len()
+                    && a.fields.iter().zip(&b.fields).all(|(a, b)| self.is_same_field(a, b))
             }
             (Kind::Enum(a), Kind::Enum(b)) => a.symbols == b.symbols,
             (Kind::Fixed(a), Kind::Fixed(b)) => a == b,

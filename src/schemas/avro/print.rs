@@ -51,6 +51,7 @@ impl Printer<'_> {
     fn schema(&mut self, id: Id, namespace: &str, depth: usize) -> Option<Json> {
         let types = self.types;
         let avro_type = &types[id];
+        // A named type is defined at its first use. Later uses have only its name.
         if avro_type.name.is_some() && !self.defined.insert(id) {
             return Some(Json::text(relative(avro_type.label(), namespace)));
         }
@@ -76,10 +77,11 @@ impl Printer<'_> {
                 put(&mut object, "values", Some(self.schema(*id, namespace, depth + 1)?))
             }
             Kind::Record(record) => {
+                // The fields' types are printed relative to the record's namespace.
+                let (record_namespace, _) = split_name(avro_type.label());
                 let mut fields = Vec::new();
                 for field in &record.fields {
-                    let schema =
-                        self.schema(field.id, split_name(avro_type.label()).0, depth + 1)?;
+                    let schema = self.schema(field.id, record_namespace, depth + 1)?;
                     fields.push(self.field(field, schema));
                 }
                 put(&mut object, "fields", Some(Json::Array(fields)));
@@ -156,11 +158,13 @@ impl Printer<'_> {
     /// Normalizes the numbers in a default value: the default `0` of a double becomes `0.0`.
     fn normalize_numbers(&self, id: Id, value: &mut Json) {
         let number = value.as_number().and_then(|number| number.as_f64());
+
         match (&self.types[id].kind, number, &mut *value) {
             (Kind::Primitive(Primitive::Double), Some(number), _) => *value = Json::double(number),
             (Kind::Primitive(Primitive::Float), Some(number), _) => {
                 *value = Json::double(widen(number as f32));
             }
+            // The default of a union is taken as a value of its first branch.
             (Kind::Union(ids), ..) if !ids.is_empty() => self.normalize_numbers(ids[0], value),
             (Kind::Array(id), _, Json::Array(items)) => {
                 for item in items {

@@ -23,6 +23,8 @@ impl AvroSchema {
     fn write_sample(&self, id: Id, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Option<()> {
         let has_optional_parts = budget.spend(depth)?;
         let inner = |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
+
+        // Each arm writes the start of the value, and gives the number of zero bytes that complete it.
         let trailing_zeros = match (&self.types[id].kind, self.types[id].logical) {
             (Kind::Primitive(Primitive::String), Some(Logical::Uuid)) => {
                 out.push(2 * NIL_UUID.len() as u8);
@@ -30,6 +32,7 @@ impl AvroSchema {
                 0
             }
             (Kind::Primitive(Primitive::Bytes), Some(Logical::Decimal { .. })) => {
+                // The length 1, and then the digit 0.
                 out.push(2);
                 1
             }
@@ -43,12 +46,16 @@ impl AvroSchema {
             }
             (Kind::Union(branches), _) => {
                 // Choose null once optional parts are left out, and otherwise another branch.
-                let fits = |id: &Id| self.types[*id].is(Primitive::Null) != has_optional_parts;
-                let index = branches.iter().take(64).position(fits).unwrap_or(0);
+                let index = branches
+                    .iter()
+                    .take(64)
+                    .position(|id| self.types[*id].is(Primitive::Null) != has_optional_parts)
+                    .unwrap_or(0);
                 out.push(2 * index as u8);
                 return inner(branches.get(index)?, out);
             }
             (Kind::Array(item), _) if has_optional_parts => {
+                // A block of one element, and then the empty block that ends the list.
                 out.push(2);
                 inner(item, out)?;
                 1

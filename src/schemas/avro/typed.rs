@@ -22,7 +22,8 @@ impl AvroSchema {
         }
     }
 
-    /// Returns the shape of the column for the type `id`.
+    /// Returns the type of the table column that holds values of the type `id`. `walk` guards against
+    /// types that contain themselves, and applies a logical type to the result.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
         let avro_type = &self.types[id];
         if let Kind::Union(branches) = &avro_type.kind
@@ -39,6 +40,7 @@ impl AvroSchema {
                 .iter()
                 .map(|field| {
                     let mut member = Member::named(&field.name, self.shape_of(field.id, walk)?);
+                    // A member's keys identify its column across versions, so a former name counts too.
                     let aliases =
                         field.aliases.iter().filter(|alias| record.field(alias).is_none());
                     member.keys.extend(aliases.cloned());
@@ -129,8 +131,10 @@ impl<'a> Decoder<'a> {
     fn cell(&mut self, id: Id, shape: &Shape) -> Result<Cell<'a>, Mismatch> {
         self.budget.spend(64)?;
         let avro_type = &self.types[id];
+        // For an array or a map: the elements that remain in the current block.
         let mut left = 0;
         match (&avro_type.kind, shape) {
+            // A column of JSON takes any type, as a text.
             (_, Shape::Json) => {
                 let value = self.value(id, 0)?;
                 Ok(if value.is_null() { Cell::Null } else { Cell::text(value) })
@@ -184,6 +188,7 @@ impl<'a> Decoder<'a> {
 
     /// Decodes the next value of a primitive, an enum or a fixed type.
     fn scalar_cell(&mut self, avro_type: &'a Type) -> Result<Cell<'a>, Mismatch> {
+        // The second part is the type of the column, which reflects the logical type.
         Ok(match (&avro_type.kind, scalar(avro_type)) {
             (Kind::Primitive(Primitive::Null), _) => Cell::Null,
             (Kind::Primitive(Primitive::String), _) => self.checked_text()?,
@@ -193,12 +198,14 @@ impl<'a> Decoder<'a> {
             (Kind::Enum(enumeration), _) => Cell::Bytes(
                 self.choose(&enumeration.symbols, "symbol of the enum")?.as_bytes().into(),
             ),
+            // A fixed type has a column of texts only if it is a UUID.
             (Kind::Fixed(_), Scalar::String) => Cell::text(show_guid(&self.chunk()?)),
             (_, Scalar::Boolean) => {
                 Cell::Long((self.primitive(Primitive::Boolean, None)? == true).into())
             }
             (_, Scalar::Float) => Cell::Double(f32::from_le_bytes(self.chunk()?).into()),
             (_, Scalar::Double) => Cell::Double(f64::from_le_bytes(self.chunk()?)),
+            // What remains is `bytes` or a fixed type: a decimal, or plain bytes.
             (kind, scalar) => {
                 let length = if let Kind::Fixed(size) = kind { *size } else { self.length()? };
                 let bytes = self.take(length)?;

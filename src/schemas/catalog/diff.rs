@@ -111,7 +111,8 @@ fn with_extras(described: &Value) -> String {
     text
 }
 
-/// Diffs two lists of lines by their longest common subsequence.
+/// Diffs two lists of lines by their longest common subsequence. Returns all lines in order, each
+/// marked as kept, added or removed. A trailing comma does not make two lines differ.
 fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
     let width = new.len() + 1;
     let cells = (old.len() + 1).saturating_mul(width);
@@ -149,8 +150,12 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
             (Some(old_line), _) => (Change::Removed, old_line),
             (None, Some(new_line)) => (Change::Added, new_line),
         };
-        row += usize::from(change != Change::Added);
-        column += usize::from(change != Change::Removed);
+        if change != Change::Added {
+            row += 1;
+        }
+        if change != Change::Removed {
+            column += 1;
+        }
         lines.push((change, (*line).to_owned()));
     }
 }

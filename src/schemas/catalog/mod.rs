@@ -285,6 +285,7 @@ impl<S: Source> Catalog<S> {
     }
 
     /// Fetches the names and texts of all references, direct or not, each after those that it uses.
+    /// `described` is the registry's JSON for the schema, and `subject` its subject if that names none.
     async fn references(
         &self,
         described: &Value,
@@ -308,12 +309,14 @@ impl<S: Source> Catalog<S> {
                         return Err(Refusal::invalid("the schema has too many references"));
                     }
 
+                    // `steps` is a stack, so this text is kept only after its own references.
                     steps.push(Step::Keep { name, text });
                     steps.extend(fetch_steps(
                         &referred,
                         referred["subject"].as_str().unwrap_or(&subject),
                     ));
                 }
+                // This name was fetched already, which also ends a cycle.
                 Step::Fetch { .. } => {}
             }
         }

@@ -45,7 +45,8 @@ type TopicReaders = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
 pub struct Readers(HashMap<String, TopicReaders>);
 
 impl Readers {
-    /// Fetches the schema that `id` means in the keys or values of a topic, unless that was tried before.
+    /// Fetches and parses the schema that `id` means in the keys or values of a topic, and stores it for
+    /// decoding. A failure is stored too, and is returned again without another call.
     pub async fn learn(
         &mut self,
         catalog: &Catalog<impl Source>,
@@ -60,6 +61,7 @@ impl Readers {
 
         let fetching = async {
             let described = catalog.described(id, &part.subject(topic)).await?;
+            // A subject that begins with `:.` lies in another context than the default.
             let subject = described["subject"].as_str().filter(|subject| subject.starts_with(":."));
             let schema = catalog.parse(&described, "").await?;
             Ok(Reader { schema, qualified_subject: subject.map(Arc::from) })

@@ -109,6 +109,8 @@ impl<S: Source> Catalog<S> {
         // A subject that is named after the record is known only once the schema is parsed.
         let early_subject = naming.subject(topic, part, None);
         let context = early_subject.as_deref().unwrap_or_default();
+
+        // Get the schema as the registry describes it in JSON: its text, format and references.
         let described = match choice {
             Choice::Id(id) => self.described(SchemaId::Id(*id), context).await?,
             Choice::Version(version) => {
@@ -132,6 +134,7 @@ impl<S: Source> Catalog<S> {
         let mut indexes = indexes_in(&schema, message)?;
         let subject = naming.subject(topic, part, schema.record_name(&indexes))?;
 
+        // Get its registration under that subject, which has the id.
         let stored = match choice {
             Choice::Id(id) => self.under_subject(described, *id, &subject).await?,
             Choice::Version(_) => described,

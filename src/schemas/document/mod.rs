@@ -138,7 +138,7 @@ impl Json {
         out
     }
 
-    /// Appends the compact text to `out`.
+    /// Appends this value to `out` as JSON without white space. `fractions` says how numbers are spelled.
     fn write(&self, fractions: Fractions, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
@@ -149,7 +149,9 @@ impl Json {
             Self::Array(items) => {
                 out.push('[');
                 for (index, item) in items.iter().enumerate() {
-                    out.push_str(if index > 0 { "," } else { "" });
+                    if index > 0 {
+                        out.push(',');
+                    }
                     item.write(fractions, out);
                 }
                 out.push(']');
@@ -157,7 +159,9 @@ impl Json {
             Self::Object(entries) => {
                 out.push('{');
                 for (index, (key, value)) in entries.iter().enumerate() {
-                    out.push_str(if index > 0 { "," } else { "" });
+                    if index > 0 {
+                        out.push(',');
+                    }
                     write_string(key, out);
                     out.push(':');
                     value.write(fractions, out);

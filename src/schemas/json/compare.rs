@@ -67,6 +67,8 @@ impl Judge<'_> {
     fn nodes(&mut self, reader_id: Id, writer_id: Id) {
         let reader = &self.reader.nodes[reader_id];
         let writer = &self.writer.nodes[writer_id];
+
+        // Each arm reports the differences within one kind, and gives `false` if the kinds do not match.
         let is_same_type = match (&reader.kind, &writer.kind) {
             (Kind::Any, _) | (_, Kind::Never) => true,
             (Kind::Combined(reader, readers), Kind::Combined(writer, writers)) => {
@@ -116,6 +118,7 @@ impl Judge<'_> {
             _ => false,
         };
 
+        // Two nodes that Kafka Connect marks as `bytes` match whatever their JSON types are.
         if !(is_same_type || (reader.is_connect_bytes && writer.is_connect_bytes)) {
             self.refuse("TYPE_CHANGED", "");
         }
@@ -194,6 +197,8 @@ impl Judge<'_> {
         writer: Criterion,
         writers: &[Branch],
     ) {
+        // Different criteria can be compared only if the reader's is no stricter for these branches:
+        // `anyOf` is the most lenient, and with a single branch all three mean the same.
         let is_comparable = reader == writer
             || reader == Criterion::Any
             || (writers.len() == 1 && (readers.len() == 1 || reader == Criterion::One))
@@ -205,6 +210,7 @@ impl Judge<'_> {
         self.run.spend(readers.len() + writers.len());
         let readers = distinct(readers);
         let writers = distinct(writers);
+        // A further branch narrows an `allOf`, and widens an `anyOf` or a `oneOf`.
         if readers.len() > writers.len() && reader == Criterion::All {
             self.refuse("PRODUCT_TYPE_EXTENDED", "");
         } else if readers.len() < writers.len() && writer != Criterion::All {
@@ -253,10 +259,10 @@ impl Judge<'_> {
         }
         let (free, mut taken): (Vec<usize>, Vec<usize>) =
             (0..readers.len()).partition(|position| partners[*position].is_none());
-        // The queue holds a writer's branch with the reader's branch that it would give up. `wanted` says which
-        // writer's branch would then take that one.
+        // The queue holds a writer's branch with the reader's branch that it would give up. For each
+        // reader's branch that may be given up, `claimants` has the queue entry that would then take it.
         let mut waiting = VecDeque::from([(start, None)]);
-        let mut wanted: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
+        let mut claimants: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
         while let Some((position, given_up)) = waiting.pop_front()
             && !free.is_empty()
             && self.run.spend(1)
@@ -267,7 +273,7 @@ impl Judge<'_> {
                 partners[free[fit]] = Some(position);
                 let mut given_up = given_up;
                 while let Some(place) = given_up {
-                    let (next, further) = wanted[&place];
+                    let (next, further) = claimants[&place];
                     partners[place] = Some(next);
                     given_up = further;
                 }
@@ -280,7 +286,7 @@ impl Judge<'_> {
                 if let Some(partner) = partners[*place]
                     && fits
                 {
-                    wanted.insert(*place, (position, given_up));
+                    claimants.insert(*place, (position, given_up));
                     waiting.push_back((partner, Some(*place)));
                 }
                 !fits

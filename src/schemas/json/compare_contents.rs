@@ -114,8 +114,8 @@ impl Judge<'_> {
         self.check_rests(reader.rest, writer.rest, &OBJECT_REST_KINDS);
     }
 
-    /// Checks a property that only the reader has a schema for, `id`, against the writer's content
-    /// model.
+    /// Checks a property that only the reader has a schema for, `id`. The writer's records may have it
+    /// all the same, with any value that the writer's content model allows for that name.
     fn property_added(&mut self, name: &str, id: Id, is_required: bool, writer: &Object) {
         let path = format!("/properties/{}", short(name));
         let has_default = self.reader.nodes[id].has_default;
@@ -164,6 +164,8 @@ impl Judge<'_> {
     /// demands.
     fn dependencies(&mut self, reader: &Object, writer: &Object) {
         let path = |name: &str| format!("/dependencies/{}", short(name));
+
+        // "If this property is present, those must be too": the writer must demand at least the same.
         for (name, needed) in &reader.dependent_names {
             let written = writer.dependent_names.get(name);
             let names = needed.iter().chain(written.into_iter().flatten()).chain([name]);
@@ -179,6 +181,7 @@ impl Judge<'_> {
             self.refuse(kind, &path(name));
         }
 
+        // "If this property is present, the object must match that schema."
         for (name, id) in &reader.dependent_schemas {
             self.run.spend_on(name);
             match writer.dependent_schemas.get(name) {

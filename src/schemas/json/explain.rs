@@ -29,6 +29,7 @@ pub(super) fn explain(Finding { kind, path, detail }: Finding) -> Incompatibilit
 /// Returns the problem and the advice for a change of properties or items; `None` for other kinds.
 fn explain_content_change(kind: &str) -> Option<(&'static str, Advice)> {
     Some(match kind {
+        // Properties.
         "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
         | "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL" => (
             "The {writer} schema is open (its additionalProperties is not false), so its records may hold this property with any type, but the {reader} schema gives it one",
@@ -54,6 +55,8 @@ fn explain_content_change(kind: &str) -> Option<(&'static str, Advice)> {
                 ["Keep it, or allow additional ones", "Leave it out"],
             )
         }
+
+        // Items of tuples.
         "ITEM_ADDED_TO_OPEN_CONTENT_MODEL" => (
             "The {writer} schema allows any value at this position, but the {reader} schema gives it a type",
             [
@@ -61,6 +64,8 @@ fn explain_content_change(kind: &str) -> Option<(&'static str, Advice)> {
                 "Keep the item, or forbid additional items",
             ],
         ),
+
+        // The rules for additional properties and items.
         _ if kind.contains("_ADDED_NOT_COVERED") => (
             "The {writer} schema allows values for additional properties or items that the {reader} schema refuses for this one",
             ["Give it a type that takes all those values", "Keep it"],
@@ -107,6 +112,8 @@ fn explain_keyword_change(kind: &str) -> (&'static str, Advice) {
         "PATTERN_NOT_COMPARABLE" => {
             ("A name cannot be matched with patternProperties", ["Use a simpler pattern"; 2])
         }
+
+        // All other kinds are limits such as `maxLength`, and are told apart by their endings.
         _ if kind.ends_with("_ADDED") => {
             ("The {reader} schema has a restriction that the {writer} schema lacks", KEEP)
         }

@@ -73,6 +73,9 @@ pub(super) fn load(
     };
 
     let root = loader.schema(root, "the root")?;
+
+    // Loading a `$ref` only notes its target, which avoids recursion along references. Loading a
+    // target may note more.
     while let Some((id, (json, draft), uri)) = loader.targets.pop() {
         loader.draft = draft;
         let target = loader.schema(json, "$ref").map_err(|error| {
@@ -144,6 +147,7 @@ impl<'a> Loader<'a> {
             Json::Object(_) if self.depth > DEPTH_MAX => return Err(too_deep()),
             Json::Object(_) => {
                 self.depth += 1;
+                // An object with several kinds of keywords becomes an `allOf` with a part for each.
                 let parts = self.parts(json)?;
                 let id = self.join(json, parts)?;
                 self.depth -= 1;
@@ -283,12 +287,13 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Adds a branch for each type that `type` names, then for each type that is only implied by its keywords.
+    /// Adds to `parts` a node for the types that `type` names, and one for each type that is only implied
+    /// by its keywords. An implied type restricts values of that type, and lets all others pass.
     fn types(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         let read = |value: &'a Json| {
             let names = value.as_str().map(|name| vec![name]).or_else(|| value.as_strings())?;
-            let is_known = |name: &&str| TYPES.iter().any(|(type_name, ..)| type_name == name);
-            names.iter().all(is_known).then_some(names)
+            let are_known = names.iter().all(|name| TYPES.iter().any(|(known, ..)| known == name));
+            are_known.then_some(names)
         };
         let expected =
             "array, boolean, integer, null, number, object or string, or a list of these";
@@ -302,12 +307,14 @@ impl<'a> Loader<'a> {
                 branches.push(self.typed(json, name, true)?);
             }
         }
+        // A list of types is an `anyOf`, even if it has only one.
         if demanded.is_some() && json.get("type").and_then(Json::as_array).is_some() {
             parts.push(self.part("type", Kind::Combined(Criterion::Any, branches)));
         } else {
             parts.extend(branches);
         }
 
+        // `minLength` implies a string, for example. In the modern drafts `format` implies nothing.
         let is_modern = self.draft == Draft::Modern;
         for (name, keywords, modern) in &TYPES {
             let modern: &[&str] = if is_modern { modern } else { &[] };
@@ -368,14 +375,15 @@ impl<'a> Loader<'a> {
                 continue;
             }
 
-            // In draft 4 `exclusiveMaximum` is a switch for `maximum`.
+            // In draft 4 `exclusiveMaximum` is a boolean that modifies `maximum`, which was loaded before
+            // it. The same holds for the minimum.
             if is_exclusive && self.draft == Draft::Four {
-                let is_on = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
+                let is_set = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
                 if let Some(limit) = limits
                     .iter_mut()
                     .find(|limit: &&mut Limit| limit.bound.beyond() == bound.beyond())
                 {
-                    limit.is_exclusive = is_on == Some(true);
+                    limit.is_exclusive = is_set == Some(true);
                 }
                 continue;
             }
@@ -411,6 +419,7 @@ impl<'a> Loader<'a> {
         } else {
             None
         };
+        // `schemas` is the tuple, if there is one. `has_items` says that `items` is one schema for all items.
         let (schemas, rest_keyword, has_items) = match (prefix, json.get("items")) {
             (Some(prefix), _) => (Some(prefix), "items", false),
             (None, Some(Json::Array(tuple))) => (Some(tuple.as_slice()), "additionalItems", false),
@@ -446,8 +455,13 @@ impl<'a> Loader<'a> {
             object.patterns.push((self.pattern(source)?, self.schema(schema, source)?));
         }
 
-        let keys = ["dependencies", "dependentRequired", "dependentSchemas"];
-        for key in &keys[..if self.draft == Draft::Modern { 3 } else { 1 }] {
+        // The modern drafts split `dependencies` in two. A value is a list of names, or a schema.
+        let keys: &[&str] = if self.draft == Draft::Modern {
+            &["dependencies", "dependentRequired", "dependentSchemas"]
+        } else {
+            &["dependencies"]
+        };
+        for key in keys {
             for (name, value) in self.entries(json, key)? {
                 if let Some(names) = value.as_strings() {
                     let needed = object.dependent_names.entry(name.clone()).or_default();

@@ -214,7 +214,8 @@ pub(super) fn key_of(value: &Value) -> String {
     key
 }
 
-/// Appends the comparable form of `value` to `key`.
+/// Appends to `key` a text that is the same for all values that JSON Schema counts as equal: `1.0` is
+/// written as `1`, and the properties of an object are sorted.
 fn write_key(value: &Value, key: &mut String) {
     match value {
         Value::Number(number) => match number.as_f64() {
@@ -223,6 +224,7 @@ fn write_key(value: &Value, key: &mut String) {
             }
             _ => key.push_str(&number.to_string()),
         },
+
         Value::Array(items) => {
             key.push('[');
             for (index, item) in items.iter().enumerate() {
@@ -231,6 +233,7 @@ fn write_key(value: &Value, key: &mut String) {
             }
             key.push(']');
         }
+
         Value::Object(entries) => {
             key.push('{');
             for (index, (name, value)) in BTreeMap::from_iter(entries).into_iter().enumerate() {

@@ -109,6 +109,8 @@ impl Patterns {
         let states = states(&tree.expr);
         let rereads = pieces.is_some() && !looks_once(&tree.expr);
 
+        // The memory that a pattern needs is not known beforehand, so try each limit in turn, and stop
+        // paying for attempts once the schema's budget is used up.
         SIZES.into_iter().find_map(|size| {
             let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
             let pay =
@@ -118,6 +120,8 @@ impl Patterns {
             let mut builder = RegexBuilder::new(&source);
             builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(size);
             let regex = builder.delegate_dfa_size_limit(size).build().ok()?;
+
+            // What a match will cost, by the size of the automaton. Backtracking costs far more.
             let per_text = size / SIZES[0];
             let (work_per_match, work_per_64_bytes) =
                 if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
@@ -226,6 +230,7 @@ fn translate(source: &str) -> String {
                 Some(sign) => out.push_str(&format!("\\x{{{:x}}}", u32::from(sign))),
                 None => out.push('\\'),
             },
+            // Within a class, `fancy_regex` would read these as a nested class or as operators.
             '[' | '&' | '~' if in_class => {
                 out.push_str(&format!("\\x{{{:x}}}", u32::from(character)))
             }

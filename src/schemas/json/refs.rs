@@ -103,8 +103,8 @@ impl<'a> Index<'a> {
         scope.uri
     }
 
-    /// Notes the `$id`, the anchors and the `$ref` of one value, and returns the scope that holds
-    /// in it.
+    /// Notes the `$id`, the anchors and the `$ref` of one value. Returns the scope of the values within
+    /// it: the base URI and the document against which their `$ref`s are resolved.
     fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
         let mut scope = outer.clone();
         let draft = outer.top.1;
@@ -114,6 +114,8 @@ impl<'a> Index<'a> {
         // Before 2019-09 the keywords beside a `$ref` mean nothing.
         let is_ignored =
             draft != Draft::Modern && text("$ref").is_some() && !std::ptr::eq(json, outer.top.0);
+
+        // An `$id` begins a new scope, and can be the target of a `$ref`.
         if !id.is_empty() && !is_ignored && outer.uri.len() + id.len() <= URI_BYTES_MAX {
             scope =
                 Scope { uri: join(&outer.uri, id).into(), top: (json, Draft::detect(json, draft)) };
@@ -190,15 +192,19 @@ impl<'a> Index<'a> {
 
 /// Resolves a URI without a fragment against `base`. The base may be relative too, as names of references often are.
 fn join(base: &str, uri: &str) -> String {
+    // A URI with a scheme is absolute already.
     if uri.split('/').next().is_some_and(|first| first.contains(':')) {
         return uri.to_owned();
     }
 
-    let host = base.find("://").map(|end| end + 3);
-    let path = host.map_or(0, |host| base[host..].find('/').map_or(base.len(), |end| host + end));
-    let (origin, path) = base.split_at(path);
-    if let (Some(host), Some(rest)) = (host, uri.strip_prefix("//")) {
-        return [&base[..host], rest].concat();
+    // Split the base into `scheme://host` and its path.
+    let host_start = base.find("://").map(|end| end + 3);
+    let path_start =
+        host_start.map_or(0, |start| base[start..].find('/').map_or(base.len(), |end| start + end));
+    let (origin, path) = base.split_at(path_start);
+    // `//host/path` keeps only the scheme of the base.
+    if let (Some(host_start), Some(rest)) = (host_start, uri.strip_prefix("//")) {
+        return [&base[..host_start], rest].concat();
     }
 
     let folder = match path.rsplit_once('/') {
@@ -206,6 +212,7 @@ fn join(base: &str, uri: &str) -> String {
         _ => "",
     };
 
+    // Resolve `.` and `..`. A `..` that would leave a relative base stays.
     let mut steps = Vec::new();
     for step in folder.split('/').chain(uri.split('/')) {
         match step {

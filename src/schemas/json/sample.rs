@@ -20,8 +20,8 @@ impl JsonSchema {
             Kind::Const(text) => serde_json::from_str(text).unwrap_or_default(),
             Kind::Enum(texts) => serde_json::from_str(texts.iter().min()?).unwrap_or_default(),
             Kind::Combined(Criterion::All, branches) => {
-                // Objects are merged. Otherwise a listed value wins, or else the first that is not
-                // null.
+                // The sample must fit all branches. Objects are merged. Otherwise the value of an `enum` or a
+                // `const` wins, or else the first that is not null.
                 let mut whole = Value::Null;
                 for branch in branches {
                     let is_listed =
@@ -44,6 +44,7 @@ impl JsonSchema {
                 Rules::Null => Value::Null,
                 Rules::Boolean => json!(false),
                 Rules::String { .. } => json!(""),
+                // An inclusive minimum or maximum is itself an allowed value.
                 Rules::Number { .. } => limits
                     .iter()
                     .find(|limit| !limit.is_exclusive)

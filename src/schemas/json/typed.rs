@@ -27,8 +27,10 @@ impl JsonSchema {
         self.shape_of(self.root, &mut Walk::new(has_meanings))
     }
 
-    /// Returns the shape of the column for the node `id`.
+    /// Returns the type of the table column that holds values of the node `id`. A *meaning* is what a
+    /// value stands for beyond its JSON type, such as a date or a decimal.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
+        // The values of an `enum` or a `const` are stored as JSON texts.
         let is_text = |key: &String| key.starts_with('"') || key == "null";
         let meaning = if walk.has_meanings { self.nodes[self.follow(id)].meaning } else { None };
         // A decimal is a number or base64, and a double would lose digits.
@@ -50,7 +52,7 @@ impl JsonSchema {
             _ => Ok(Shape::Json),
         })?;
 
-        // A format says nothing of the unit of a number.
+        // A `format` such as `date-time` describes a string. For a number it does not tell the unit.
         let has_no_unit =
             meaning == Some(Meaning::Instant(1)) && stored != Shape::Scalar(Scalar::String);
         Ok(walk.meant(if has_no_unit { None } else { meaning }, stored))
@@ -127,8 +129,10 @@ fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'stati
             Cell::Bytes(text.into_bytes().into())
         }
         (Shape::Scalar(Scalar::Long), Json::Number(text)) => {
-            let with_point = || Decimal::parse(&text)?.unscaled(0)?.try_into().ok();
-            Cell::Long(text.parse().ok().or_else(with_point).ok_or_else(wrong)?)
+            // JSON Schema counts `1.0` and `1e3` as integers too.
+            let number =
+                text.parse().ok().or_else(|| Decimal::parse(&text)?.unscaled(0)?.try_into().ok());
+            Cell::Long(number.ok_or_else(wrong)?)
         }
         (Shape::Scalar(Scalar::Double), Json::Number(text)) => Cell::Double(
             text.parse().ok().filter(|number: &f64| number.is_finite()).ok_or_else(wrong)?,
@@ -138,6 +142,7 @@ fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'stati
             Cell::Items(items.collect::<Result<_, _>>()?)
         }
         (Shape::Map(_, shape), Json::Object(entries)) => {
+            // The cell of a map has its keys and values in turns.
             let mut items = Vec::new();
             for (key, value) in entries {
                 items.extend([Cell::text(key), convert(shape, value, budget)?]);
@@ -158,7 +163,7 @@ fn object(
 ) -> Result<Cell<'static>, Mismatch> {
     budget.spend(size_of::<Cell<'_>>() * members.len())?;
     let is_open = members.last().is_some_and(is_other);
-    let declared = &members[..members.len() - usize::from(is_open)];
+    let declared = if is_open { &members[..members.len() - 1] } else { members };
 
     let mut items = vec![Cell::Null; members.len()];
     let mut others = Vec::new();

@@ -80,19 +80,26 @@ impl Validator<'_> {
             ));
         }
 
+        // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has covered. While
+        // a node with such a keyword is being checked, it is a watcher, and `evaluated` records coverage.
         let node = &self.schema.nodes[id];
         let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
         let start = self.evaluated.len();
 
         self.depth += 1;
-        self.watchers += usize::from(watches);
+        if watches {
+            self.watchers += 1;
+        }
         let mut result = self.kind(&node.kind, value);
         if watches && result.is_ok() {
             result = self.unevaluated(node, value, start);
         }
         self.depth -= 1;
-        self.watchers -= usize::from(watches);
+        if watches {
+            self.watchers -= 1;
+        }
 
+        // A schema that fails has evaluated nothing.
         if result.is_err() {
             self.evaluated.truncate(start);
         }
@@ -131,6 +138,7 @@ impl Validator<'_> {
                 }
                 (Rules::Object(object), Value::Object(values)) => {
                     self.object(object, &typed.limits, values)?;
+                    // A property that is present can bring a further schema for the whole object.
                     let mut dependents =
                         values.keys().filter_map(|name| object.dependent_schemas.get(name));
                     dependents.try_for_each(|id| self.check(*id, value))
@@ -143,7 +151,8 @@ impl Validator<'_> {
             }),
             Kind::Conditional { test, then, otherwise } => {
                 let holds = test.map_or(Ok(true), |test| passed(self.check(test, value)))?;
-                (if holds { then } else { otherwise }).map_or(Ok(()), |id| self.check(id, value))
+                let branch = if holds { then } else { otherwise };
+                branch.map_or(Ok(()), |id| self.check(id, value))
             }
             _ => self.leaf(kind, value),
         }
@@ -201,6 +210,7 @@ impl Validator<'_> {
 
     /// Validates a scalar. A value of another type passes, unless `type` demands this type.
     fn scalar(&mut self, typed: &Typed, value: &Value) -> Checked {
+        // The first arms check a value of the right type. The others name the type for the error.
         let expected = match (&typed.rules, value) {
             (Rules::Null, Value::Null) | (Rules::Boolean, Value::Bool(_)) => return Ok(()),
             (Rules::String { pattern }, Value::String(text)) => {

@@ -25,7 +25,8 @@ pub(super) fn new_schema(schema: &ProtobufSchema) -> Result<()> {
     check_options::file(file, package)
 }
 
-/// Refuses an import cycle. Removes the files that nothing imports, until none is left or all are imported.
+/// Refuses an import cycle, by Kahn's algorithm: removes the files that nothing imports, one after
+/// another. What remains lies on a cycle, or is imported from one.
 fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
     let imported = |path: &str| {
         let file = &files[path];
@@ -36,13 +37,13 @@ fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
         *importers.entry(path).or_default() += 1;
     }
 
-    let mut free: Vec<&String> = files.keys().filter(|path| importers[path] == 0).collect();
-    while let Some(importer) = free.pop() {
+    let mut unimported: Vec<&String> = files.keys().filter(|path| importers[path] == 0).collect();
+    while let Some(importer) = unimported.pop() {
         for path in imported(importer) {
             let count = importers.entry(path).or_default();
             *count -= 1;
             if *count == 0 {
-                free.push(path);
+                unimported.push(path);
             }
         }
     }
@@ -76,6 +77,7 @@ fn declarations(
             return invalid(format!("'{name}' is declared twice in the enum '{}'", declared.name));
         }
     }
+
     for extend in extends {
         message_type(scope, &extend.target, "an extension")?;
         for field in &extend.fields {
@@ -173,6 +175,7 @@ pub(super) fn numbers(file: &File) -> Result<()> {
             Some(_) => {}
         }
 
+        // Two constants with one number are aliases, which an enum must allow explicitly.
         let alias = find_duplicate(constants.iter().map(|constant| constant.number));
         if let Some(number) = alias
             && word(options, "allow_alias") != Some("true")

@@ -98,6 +98,8 @@ impl Check {
                 return invalid(format!("the default of the field '{name}' must be {wanted}"));
             }
         }
+
+        // A group also declares a message.
         field.group().map_or(Ok(()), |body| self.message(scope.child(&body.name), body))
     }
 }
@@ -111,6 +113,8 @@ fn options<'a>(
 ) -> Result<()> {
     let mut seen = HashSet::new();
     for Setting { name, is_extension, path, value } in settings {
+        // Find the declared type of the option. A custom option, in parentheses, is checked only if its
+        // declaration is known and it is set as a whole.
         let (kind, is_repeated) = if *is_extension {
             let Some(declaration) = scope.resolve_extension(name) else { continue };
             if !path.is_empty() {
@@ -119,6 +123,7 @@ fn options<'a>(
             let Some(field) = declaration.extension() else { continue };
             (declaration.kind(&field.kind), field.is_repeated())
         } else {
+            // A built-in option is a field of `FieldOptions`, `MessageOptions` and so on.
             let first = name.split('.').next().unwrap_or_default();
             let column = owner.declarations().0.table().column_named(first);
             match column.filter(|column| column.name == first) {
@@ -152,7 +157,7 @@ fn options<'a>(
 /// Returns a description of the values that `kind` takes, if `value` is not one of them.
 fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
     let word = if let Literal::Word(word) = value { word.as_str() } else { "" };
-    let whole = |min: i128, max: i128| {
+    let check_range = |min: i128, max: i128| {
         let number = normalize::number(word).and_then(|digits| digits.parse::<i128>().ok());
         (
             number.is_some_and(|number| (min..=max).contains(&number)),
@@ -169,13 +174,13 @@ fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static st
             (normalize::number(word).is_some() || word.parse::<f64>().is_ok(), "a number")
         }
         Kind::Scalar(Scalar::Int32 | Scalar::Sint32 | Scalar::Sfixed32) => {
-            whole(i32::MIN.into(), i32::MAX.into())
+            check_range(i32::MIN.into(), i32::MAX.into())
         }
         Kind::Scalar(Scalar::Int64 | Scalar::Sint64 | Scalar::Sfixed64) => {
-            whole(i64::MIN.into(), i64::MAX.into())
+            check_range(i64::MIN.into(), i64::MAX.into())
         }
-        Kind::Scalar(Scalar::Uint32 | Scalar::Fixed32) => whole(0, u32::MAX.into()),
-        Kind::Scalar(Scalar::Uint64 | Scalar::Fixed64) => whole(0, u64::MAX.into()),
+        Kind::Scalar(Scalar::Uint32 | Scalar::Fixed32) => check_range(0, u32::MAX.into()),
+        Kind::Scalar(Scalar::Uint64 | Scalar::Fixed64) => check_range(0, u64::MAX.into()),
         Kind::Enum(id) => (scope.at(id).constant_number(word).is_some(), "a constant of its enum"),
         Kind::Message(_) => (matches!(value, Literal::Map(_)), "a message in braces"),
         Kind::Unknown => return None,

@@ -38,6 +38,7 @@ pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<I
         comparer.report("PACKAGE_CHANGED", "#/", &problem);
     }
 
+    // Compare the file's own messages, and then the pairs of referenced types that their fields add.
     comparer.nested(packages, "#", files.map(|file| file.messages.as_slice()));
     while let Some(&pair) = comparer.pairs.get(comparer.current + 1) {
         comparer.current += 1;
@@ -112,6 +113,7 @@ impl<'a> Comparer<'a> {
     /// another pair of messages holds only if that pair is incompatible, directly or through
     /// further pairs.
     fn incompatibilities(mut self) -> Vec<Incompatibility> {
+        // Start from the pairs with a finding of their own, and spread to the pairs that use them.
         let mut users = vec![Vec::new(); self.pairs.len()];
         let mut waiting = Vec::new();
         for finding in &self.findings {
@@ -128,6 +130,7 @@ impl<'a> Comparer<'a> {
             }
         }
 
+        // Each kind of finding is reported once for each path.
         self.findings.sort_by_key(|finding| finding.depends_on.is_some());
         let mut seen = HashSet::new();
         self.findings
@@ -144,11 +147,11 @@ impl<'a> Comparer<'a> {
     /// Compares the messages that two files or two messages declare. Enums may change freely.
     fn nested(&mut self, scopes: Pair<Scope<'a>>, path: &str, declared: Pair<&'a [Arc<Message>]>) {
         self.work += FIELD_WORK * (declared.writer.len() + declared.reader.len());
-        let mut kept: HashSet<&String> =
+        let mut reader_names: HashSet<&String> =
             declared.reader.iter().map(|message| &message.name).collect();
         // Group bodies count as declared messages, because a descriptor stores them as such.
         let fields = scopes.reader.message().into_iter().flat_map(|message| &message.fields);
-        kept.extend(fields.filter_map(Field::group).map(|body| &body.name));
+        reader_names.extend(fields.filter_map(Field::group).map(|body| &body.name));
 
         let mut seen = HashSet::new();
         for name in
@@ -156,8 +159,9 @@ impl<'a> Comparer<'a> {
         {
             let inner = scopes.map(|scope| scope.child(name));
             let path = format!("{path}/{name}");
-            if kept.contains(name) {
+            if reader_names.contains(name) {
                 self.message(inner, &path);
+            // The entry of a map is declared only in a descriptor, and is not missed.
             } else if inner.writer.map_entry().is_none() {
                 let problem = format!(
                     "The message at '{path}' is in the {WRITER} schema, but not in the {READER} schema: declare it in both"
@@ -223,6 +227,7 @@ impl<'a> Comparer<'a> {
         // Fields that a record could have together must not become mutually exclusive.
         for (oneof, members) in messages.reader.oneofs.iter().zip(messages.reader.oneof_members()) {
             let written = || members.iter().filter_map(|member| fields.writer.get(&member.number));
+            // Count the values that the writer can set at once: each field outside a oneof, and one per oneof.
             let free = written().filter(|field| field.oneof.is_none()).count();
             let oneofs: HashSet<usize> = written().filter_map(|field| field.oneof).collect();
             if free + oneofs.len() > 1 {
@@ -272,6 +277,8 @@ impl<'a> Comparer<'a> {
         };
         let other_type = |advice: &str| differs(&type_text(writer), &type_text(reader), advice);
 
+        // Scalars of one wire family can be read as each other. A message has no family. `families` is for
+        // the values, the writer's first, and `keys` for the keys of maps.
         let families = (wire_family(writer.kind), wire_family(reader.kind));
         let keys =
             Pair { writer, reader }.map(|shape| shape.key.map(Kind::Scalar).and_then(wire_family));
@@ -283,6 +290,7 @@ impl<'a> Comparer<'a> {
         } else if keys.writer != keys.reader || families.0 != families.1 {
             self.report("FIELD_SCALAR_KIND_CHANGED", path, &other_type(NEW_NUMBER));
         } else if let Some(scalar) = families.0 {
+            // Repeated numbers may be packed, which a single field cannot read. Strings and bytes never are.
             if let (Some(from), Some(to)) = (fields.writer.label, fields.reader.label)
                 && from != to
                 && scalar != Scalar::Bytes
@@ -296,6 +304,7 @@ impl<'a> Comparer<'a> {
                 );
             }
         } else if let (Kind::Message(from), Kind::Message(to)) = (writer.kind, reader.kind) {
+            // Two messages must have the same name, and must be compatible themselves.
             let types = Pair { writer: scopes.writer.at(from), reader: scopes.reader.at(to) };
             let has_group = fields.writer.group().is_some();
             if local_name(types.writer) != local_name(types.reader) {

@@ -136,6 +136,7 @@ impl<'a> Cursor<'a> {
         let mut letters = String::new();
         let mut bytes = Vec::new();
         let mut end = self.position;
+        // Adjacent literals are joined into one, as in C.
         while let Some(quote @ (b'"' | b'\'')) = self.peek()? {
             let start = self.position;
             self.position += 1;
@@ -261,7 +262,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A message in Protobuf's text format. The values of a key that comes again become a list.
+    /// Reads a message in Protobuf's text format, from its opening bracket to `close`. If a key occurs
+    /// several times, its values are collected in a list.
     fn map(&mut self, close: u8, depth: usize) -> Result<Literal> {
         self.position += 1;
         let mut entries: Vec<(String, Literal)> = Vec::new();
@@ -269,6 +271,7 @@ impl<'a> Cursor<'a> {
         while !self.eat(close)? {
             self.count()?;
             let key = self.key()?;
+            // The colon is optional before a message or a list.
             if !self.eat(b':')? && !matches!(self.peek()?, Some(b'{' | b'<' | b'[')) {
                 return self.unexpected("':'");
             }
@@ -282,6 +285,7 @@ impl<'a> Cursor<'a> {
                     *earlier = Literal::List([earlier.elements(), value.elements()].concat());
                 }
             }
+            // An entry may end with a comma, a semicolon, or neither.
             if !self.eat(b',')? {
                 self.eat(b';')?;
             }

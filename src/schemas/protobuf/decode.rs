@@ -59,6 +59,7 @@ impl Decoder {
             object.insert(column.json_name.clone(), value);
         }
 
+        // Well-known types such as `Timestamp` have JSON forms of their own.
         match table.special {
             Some(Special::Any) => self.any(scope, object, depth),
             Some(special) => Ok(special_form(special, object)),
@@ -75,7 +76,7 @@ impl Decoder {
     ) -> Result<BTreeMap<usize, Vec<Raw<'a>>>> {
         let mut by_column: BTreeMap<usize, Vec<Raw<'a>>> =
             table.always_shown.iter().map(|place| (*place, Vec::new())).collect();
-        let mut chosen = HashMap::new();
+        let mut oneof_choices = HashMap::new();
         for part in parts {
             let mut input = Input(part.bytes());
             while let Some((number, raw)) = input.field()? {
@@ -83,13 +84,14 @@ impl Decoder {
                     .by_number
                     .get(&number)
                     .and_then(|place| Some((*place, table.columns.get(*place)?)));
+                // A value with the wrong wire type counts as an unknown field.
                 let Some((place, column)) = column.filter(|(_, column)| fits(column, raw)) else {
                     self.unknown = Some(number);
                     continue;
                 };
 
                 // The last member of a oneof wins.
-                let earlier = column.oneof.and_then(|oneof| chosen.insert(oneof, place));
+                let earlier = column.oneof.and_then(|oneof| oneof_choices.insert(oneof, place));
                 if let Some(earlier) = earlier.filter(|earlier| *earlier != place) {
                     by_column.remove(&earlier);
                 }
@@ -181,17 +183,18 @@ impl Decoder {
             _ => String::new(),
         };
         let url = text("typeUrl");
-        let digits = text("value");
-        if url.is_empty() && digits.is_empty() {
+        let base64 = text("value");
+        if url.is_empty() && base64.is_empty() {
             return Ok(Value::Object(Map::new()));
         }
 
         let packed = scope.packed_type(&url);
         let mut object = Map::from_iter([("@type".to_owned(), url.into())]);
-        let value = match (packed, STANDARD.decode(&digits)) {
+        let value = match (packed, STANDARD.decode(&base64)) {
             (Some(packed), Ok(bytes)) => self.message(packed, &[Raw::Bytes(&bytes)], depth + 1)?,
-            _ => digits.into(),
+            _ => base64.into(),
         };
+        // The fields of an ordinary message stand beside `@type`. Anything else goes under `value`.
         match value {
             Value::Object(members)
                 if packed.is_some_and(|packed| packed.table().special.is_none()) =>

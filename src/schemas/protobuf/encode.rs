@@ -37,6 +37,7 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
         return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
     }
 
+    // Encodes a timestamp or a duration, or fails with a description of the wanted text.
     let moment = |parsed: Option<(i64, i64)>, wanted: &str| match parsed {
         Some((seconds, nanos)) => {
             fields(scope, vec![("seconds", &seconds.into()), ("nanos", &nanos.into())], depth)
@@ -109,6 +110,7 @@ fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Ve
         (None, _) => return invalid(format!("the schema and its references lack '{url:.100}'")),
     };
 
+    // On the wire, the URL is field 1 and the content field 2.
     let mut out = Vec::new();
     for (number, bytes) in [(1, url.as_bytes()), (2, &bytes)] {
         if !bytes.is_empty() {
@@ -127,6 +129,7 @@ fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Resul
         let Some(column) = table.column_named(name) else {
             return invalid(format!("'{}' has no field '{name:.100}'", scope.full_name()));
         };
+        // Null means that the field is not set, except in a type that can hold null.
         if value.is_null() && !holds_null(scope, column) {
             continue;
         }
@@ -178,6 +181,7 @@ fn field(
 
     let mut buffer = Vec::new();
     if let Some(key_type) = column.key {
+        // A map is a repeated message with the key as field 1 and the value as field 2.
         let Value::Object(entries) = value else { return expected("an object", value) };
         for (key, value) in entries {
             let mut entry = Vec::new();
@@ -218,6 +222,7 @@ fn single<'a>(
             let declared = scope.at(id);
             let is_null = value.is_null() && declared.table().special == Some(Special::NullValue);
             let number = value.as_str().and_then(|name| declared.constant_number(name));
+            // A constant is given by its name or by its number.
             match number.or_else(|| whole(value)?.try_into().ok()).or(is_null.then_some(0)) {
                 Some(number) => Ok(Raw::int(number)),
                 None => expected(&format!("a constant of '{}'", declared.full_name()), value),
@@ -241,6 +246,7 @@ fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Resu
 
     let raw = match scalar {
         Scalar::Double => float(value).map(|number| Raw::Fixed64(number.to_bits())),
+        // Refuse a number that would overflow a float to infinity.
         Scalar::Float => float(value)
             .filter(|number| number.is_finite() == (*number as f32).is_finite())
             .map(|number| Raw::Fixed32((number as f32).to_bits())),

@@ -21,6 +21,8 @@ const TYPE_GROUP: i32 = 10;
 
 /// Converts a serialized `FileDescriptorProto`.
 pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
+    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the imports, 10
+    // and 11 the public and the weak ones, and 12 the syntax.
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
@@ -40,6 +42,7 @@ pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
         Ok(indexes.filter_map(|index| paths.get_mut(index)?.take()).collect())
     };
     let public_imports = take_paths(10)?;
+    // Confluent's registry drops weak imports. Otherwise they stay as ordinary ones.
     if reading == Reading::Former {
         take_paths(11)?;
     }
@@ -125,8 +128,11 @@ fn message(
         enums: each(fields, 4, enumeration)?,
     };
 
-    let is_lost = |field: &&Field| field.oneof.is_some_and(|index| index >= message.oneofs.len());
-    if let Some(field) = message.fields.iter().find(is_lost) {
+    let orphan = message
+        .fields
+        .iter()
+        .find(|field| field.oneof.is_some_and(|index| index >= message.oneofs.len()));
+    if let Some(field) = orphan {
         return invalid(format!("the oneof of the field '{}' does not exist", field.name));
     }
     if reading == Reading::Exact && !is_proto3 {
@@ -136,9 +142,11 @@ fn message(
     Ok(Arc::new(message))
 }
 
-/// Restores the group encoding of fields that are groups. A body that moves into its field drops out of the message
-/// indexes, so it moves only if no message that a record could name follows it. Other groups get the option that
-/// editions have for them.
+/// Turns the fields for which `is_group` is set back into proto2 groups.
+///
+/// A descriptor declares the body of a group as a nested message, and a text within the field. Moving
+/// it there shifts the message indexes of those behind it, by which records name them. So a body moves
+/// only if no such message follows. Other groups get the option with which editions mark a group.
 fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     let mut groups: Vec<&mut Field> = message
         .fields
@@ -177,6 +185,8 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
 /// Converts a field descriptor. Its default and its JSON name become options, as in a `.proto`
 /// text.
 fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
+    // The numbers are those of the fields of `FieldDescriptorProto`: 5 is the type, 6 its name, 7 the
+    // default, 8 the options, 9 the oneof, 10 the JSON name, and 17 `proto3_optional`.
     let kind = match fields.int(5).and_then(Scalar::from_type_number) {
         Some(scalar) => Type::Scalar(scalar),
         None => Type::Named(name(fields, 6)?),

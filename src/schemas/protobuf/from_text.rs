@@ -41,6 +41,7 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
         ..File::default()
     };
 
+    // The outline has the real text of each import. Public ones are taken out of the list by index.
     let mut paths = Vec::new();
     for index in 0..parsed.dependency.len() {
         paths.push(builder.statement(&step(&[], 3, index))?.strings.pop());
@@ -137,6 +138,7 @@ impl Builder {
     /// Converts the message at `path`.
     fn message(&mut self, path: &[i32], parsed: &DescriptorProto) -> Result<Arc<Message>> {
         let mut nested = self.nested(path, 3, &parsed.nested_type)?;
+        // A descriptor's ranges exclude their ends, and those of a text include them.
         let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end() - 1));
         let mut message = Message {
             name: parsed.name().to_owned(),
@@ -163,6 +165,7 @@ impl Builder {
             message.oneofs.push(Oneof { name: oneof.name().to_owned(), options });
         }
 
+        // One `extensions` statement can have several ranges, which share its options.
         let mut statements = BTreeMap::new();
         for (index, range) in parsed.extension_range.iter().enumerate() {
             let path = step(path, 5, index);
@@ -321,7 +324,8 @@ impl Builder {
     }
 }
 
-/// Puts `default` and `json_name` last, each in the form that its type asks for.
+/// Moves the options `default` and `json_name` of the field `field` to the end, and converts their
+/// values to the literal that the field's type `kind` asks for: a text, bytes, or a bare word.
 fn field_options(
     mut options: Vec<Setting>,
     field: &str,

@@ -112,6 +112,7 @@ impl ProtobufSchema {
 
         let canonical = print::file(&file, Extensions::Keep);
         let is_descriptor = descriptor(text).is_some();
+        // Confluent's registry may read these texts differently, so the source is kept to read it that way.
         let may_differ =
             is_descriptor || !text.is_ascii() || text.contains('\\') || text.contains("weak");
         let source = may_differ.then(|| text.to_owned());

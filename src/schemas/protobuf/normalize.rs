@@ -44,12 +44,12 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
         declared.fields.iter().map(|declared_field| field(scope, declared_field)).collect();
     fields.sort_by_key(|field| field.number);
 
-    // Oneofs are sorted by their lowest field numbers.
+    // Oneofs are sorted by their lowest field numbers, and each field gets the new index of its oneof.
     let mut oneofs = Vec::new();
-    let mut places = HashMap::new();
+    let mut new_indexes = HashMap::new();
     for index in fields.iter_mut().filter_map(|field| field.oneof.as_mut()) {
         let Some(oneof) = declared.oneofs.get(*index) else { continue };
-        *index = *places.entry(*index).or_insert_with(|| {
+        *index = *new_indexes.entry(*index).or_insert_with(|| {
             oneofs
                 .push(Oneof { name: oneof.name.clone(), options: options(scope, &oneof.options) });
             oneofs.len() - 1
@@ -175,7 +175,8 @@ fn service(scope: Scope<'_>, declared: &Service) -> Service {
     }
 }
 
-/// Sorts options by name. A known extension gets its full name and, unless it is repeated, one value for all its parts.
+/// Normalizes a list of options, and sorts it by name. A custom option whose declaration is known gets
+/// its full name. Unless it is repeated, all the statements that set parts of it are merged into one.
 pub(super) fn options(scope: Scope<'_>, declared: &[Setting]) -> Vec<Setting> {
     let mut result = Vec::new();
     let mut parts: HashMap<String, (Scope<'_>, Vec<Literal>)> = HashMap::new();
@@ -225,17 +226,20 @@ fn merge_single(scope: Scope<'_>, kind: Kind, mut values: Vec<Literal>) -> Liter
         }
     }
 
-    let merge = |(key, values): (String, Vec<Literal>)| {
+    let mut merged = Vec::new();
+    for (key, values) in by_key {
         let column = match kind {
             Kind::Message(id) => scope.at(id).table().column_named(&key),
             _ => None,
         };
-        match column.filter(|column| !column.is_repeated) {
-            Some(column) => (key, merge_single(scope, column.kind, values)),
-            None => (key, merge_repeated(values)),
-        }
-    };
-    Literal::Map(by_key.into_iter().map(merge).collect())
+        // A key that is not declared counts as repeated, so that no value is lost.
+        let value = match column {
+            Some(column) if !column.is_repeated => merge_single(scope, column.kind, values),
+            _ => merge_repeated(values),
+        };
+        merged.push((key, value));
+    }
+    Literal::Map(merged)
 }
 
 fn merge_repeated(mut values: Vec<Literal>) -> Literal {

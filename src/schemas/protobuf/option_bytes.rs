@@ -96,6 +96,7 @@ fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal
 
 /// Decodes one value of an option's field; `None` if it has no form as a literal.
 fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Option<Literal>> {
+    // The entry of a map has its key as field 1 and its value as field 2.
     if column.key.is_some() {
         let fields = Fields::read(raw.bytes())?;
         let key = fields.text(1)?.unwrap_or_default();
@@ -106,7 +107,9 @@ fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Optio
             ("key".to_owned(), Literal::Text(key)),
             ("value".to_owned(), Literal::Text(value)),
         ];
-        entry.rotate_left(usize::from(is_reversed));
+        if is_reversed {
+            entry.reverse();
+        }
         return Ok(Some(Literal::Map(entry)));
     }
 

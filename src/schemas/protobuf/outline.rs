@@ -40,8 +40,9 @@ pub(super) struct Statement {
     is_oneof: bool,
 }
 
-/// Reads the statements of `text`. For a stored schema it also repairs what other registries
-/// accept: empty oneofs, and `optional` within a oneof.
+/// Splits `text` into a skeleton for `protox-parse`, and the options and strings of each statement.
+/// For a stored schema it also repairs what other registries accept: empty oneofs, and `optional`
+/// within a oneof.
 pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<Outline> {
     let elements_max =
         if strictness == Strictness::Strict { ELEMENTS_MAX } else { 2 * ELEMENTS_MAX };
@@ -78,6 +79,7 @@ pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Resu
                 );
             }
             keyword => {
+                // Go back, so that the keyword is read as part of its statement.
                 reader.cursor.position = start;
                 reader.statement(keyword)?;
             }
@@ -174,6 +176,7 @@ impl Reader<'_> {
                 Some(byte) if is_word_byte(byte) => {
                     let word = self.cursor.word()?;
                     self.put(start, word);
+                    // Options in brackets follow the number of a field, a constant or an extension range.
                     let is_number = byte.is_ascii_digit() || byte == b'-' || word == "max";
                     may_have_options = is_number && keyword != "reserved";
                     bytes += word.len();

@@ -223,12 +223,15 @@ impl Printer {
         self.put("}\n");
     }
 
+    /// Prints an enum: its reserved numbers and names, its options, and its constants.
     fn enumeration(&mut self, declared: &Enum) {
         let Enum { name, options, reserved, constants } = declared;
         let mut constants: Vec<_> = constants.iter().collect();
         if self.spelling == Spelling::ZeroFirst {
+            // The sort is stable, so it only moves the constants with the number 0 to the front.
             constants.sort_by_key(|constant| constant.number != 0);
         }
+
         self.put(&format!("enum {name} {{"));
         if !options.is_empty() || !reserved.is_empty() || !constants.is_empty() {
             self.put("\n");
@@ -309,9 +312,11 @@ impl Printer {
         }
     }
 
-    /// Prints the value of an option in the printer's spelling.
+    /// Prints the value of an option. `Spelling::Former` prints it exactly as Confluent's registry does,
+    /// even where `protoc` would refuse the result.
     fn literal(&mut self, value: &Literal) {
         match value {
+            // `protoc` refuses an integer of more than 64 bits, but takes it as a float.
             Literal::Word(word) if self.spelling != Spelling::Former && is_beyond_64_bits(word) => {
                 self.put(&format!("{word}.0"));
             }

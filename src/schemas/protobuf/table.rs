@@ -72,6 +72,8 @@ impl Table {
     /// Indexes the constants or the fields of the type `scope`.
     pub(super) fn new(scope: Scope<'_>) -> Self {
         let mut table = Self { special: Special::from_name(&scope.full_name()), ..Self::default() };
+
+        // An enum has only constants. Of several with one number, the first gives the name.
         let constants = scope.enumeration().into_iter().flat_map(|declared| &declared.constants);
         for (place, constant) in constants.enumerate() {
             table.by_number.entry(constant.number).or_insert(place);
@@ -83,6 +85,7 @@ impl Table {
         for (place, field) in message.fields.iter().enumerate() {
             let column = Column::new(scope, file, field, has_groups);
             table.by_number.entry(column.number).or_insert(place);
+            // A field is found by both its names. A JSON name wins over another field's plain name.
             table.by_name.entry(column.name.clone()).or_insert(place);
             table.by_name.insert(column.json_name.clone(), place);
             if !column.has_presence {

@@ -56,6 +56,7 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
 
     let fields = scope.message().into_iter().flat_map(|message| &message.fields);
     let members = table.columns.iter().zip(fields).map(|(column, field)| {
+        // Apply what the value stands for, such as a date or a decimal, to its stored type.
         let stored = shape_of(scope, column.kind, walk)?;
         let single = walk.meant(meaning(scope, column.kind, field), stored);
         let shape = match column.key {
@@ -64,6 +65,7 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
             None => single,
         };
 
+        // The name and the number identify the column in other versions of the schema.
         let message = scope.full_name();
         let keys = vec![format!("{message}.{}", column.name)];
         Ok(Member {
@@ -151,8 +153,11 @@ impl Decoder {
             (Kind::Enum(id), Shape::Scalar(_)) => {
                 let number = raw.bits() as i32;
                 let name = scope.at(id).constant_name(number);
-                Ok(name
-                    .map_or_else(|| Cell::text(number), |name| Cell::Bytes(name.as_bytes().into())))
+                // A number that the enum does not know is shown as its digits.
+                Ok(match name {
+                    Some(name) => Cell::Bytes(name.as_bytes().into()),
+                    None => Cell::text(number),
+                })
             }
             (Kind::Message(id), Shape::Scalar(_)) => self.well_known(scope.at(id), values),
             (Kind::Message(id), Shape::Struct(members)) => {
@@ -165,6 +170,7 @@ impl Decoder {
                 }
                 Ok(Cell::Items(items))
             }
+            // Everything else goes into a column of JSON texts.
             _ => self.single(scope, kind, values, 0).map(Cell::text),
         }
     }

@@ -128,21 +128,22 @@ impl<'a> Input<'a> {
     /// Reads the content of the group `number`, whose start tag is consumed, and its end tag.
     fn group(&mut self, number: i32) -> Result<Raw<'a>> {
         let start = self.0;
-        let mut open = vec![number];
+        // A group has no length, so its end is found by reading over its fields and its nested groups.
+        let mut open_groups = vec![number];
         loop {
             let length = start.len() - self.0.len();
             match self.tag()? {
-                (_, GROUP_START) if open.len() >= VALUE_DEPTH_MAX => {
+                (_, GROUP_START) if open_groups.len() >= VALUE_DEPTH_MAX => {
                     return invalid(format!("groups are nested more than {VALUE_DEPTH_MAX} deep"));
                 }
-                (number, GROUP_START) => open.push(number),
+                (number, GROUP_START) => open_groups.push(number),
                 (number, GROUP_END) => {
-                    if open.pop() != Some(number) {
+                    if open_groups.pop() != Some(number) {
                         return invalid(format!(
                             "the group {number} has an end tag but no start tag"
                         ));
                     }
-                    if open.is_empty() {
+                    if open_groups.is_empty() {
                         return Ok(Raw::Group(&start[..length]));
                     }
                 }

@@ -83,6 +83,8 @@ impl Meaning {
     /// if it is not a valid value of this meaning, or out of the column's range.
     pub(super) fn convert(self, stored: &Shape, cell: &Cell<'_>) -> Option<Cell<'static>> {
         use Cell::{Bytes, Items, Long, Null};
+
+        // A date becomes days since 1970, and a time microseconds. The other meanings return at once.
         let number = match (self, cell) {
             (Self::Base64, Bytes(text)) => return Some(Bytes(STANDARD.decode(text).ok()?.into())),
             (_, Null) => return Some(Null),
@@ -102,6 +104,7 @@ impl Meaning {
                 count.checked_mul(unit)?
             }
             (_, Bytes(text)) => self.read(str::from_utf8(text).ok()?)?,
+            // Protobuf's `google.type.Date`, whose zeros mean no date, and `google.type.TimeOfDay`.
             (_, Items(parts)) => match (self, &parts[..]) {
                 (Self::Date, [Long(0), Long(0), Long(0)]) => return Some(Null),
                 (Self::Date, &[Long(year), Long(month), Long(day)]) => {
@@ -140,7 +143,8 @@ impl Meaning {
     }
 }
 
-/// A decimal from its bytes, its text, or a struct that has one of these beside its own scale.
+/// Reads a decimal from `cell`, which has the shape `stored`: from its bytes, its text, or a struct with
+/// the members `value` and `scale`. The parameter `scale` applies to bytes that come without one.
 fn decimal(stored: &Shape, cell: &Cell<'_>, scale: u32) -> Option<Decimal> {
     let from_bytes = |bytes: &[u8]| {
         Some(Decimal::new(if bytes.is_empty() { 0 } else { unscaled(bytes)? }, scale))
@@ -158,6 +162,7 @@ fn decimal(stored: &Shape, cell: &Cell<'_>, scale: u32) -> Option<Decimal> {
         (Shape::Meant(Meaning::Base64, _), Cell::Bytes(text)) => {
             from_bytes(&STANDARD.decode(text).ok()?)
         }
+        // A JSON text: a string holds the bytes in base64, and a number the digits.
         (_, Cell::Bytes(text)) => match &**text {
             [b'"', base64 @ .., b'"'] => from_bytes(&STANDARD.decode(base64).ok()?),
             digits => Decimal::parse(str::from_utf8(digits).ok()?),

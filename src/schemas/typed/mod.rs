@@ -81,8 +81,9 @@ impl Shape {
         }
     }
 
-    /// Replaces the stored values in `cell` by what they mean. A value that does not fit becomes
-    /// null, and the first such sets `flaw`, which calls the value `name`.
+    /// Converts the values in `cell`, which has this shape, from their stored form to what they stand for,
+    /// such as a date from a string. A value that cannot be converted becomes null. The first such value
+    /// sets `flaw` to a message, which calls it `name`.
     fn convert(&self, name: &str, cell: &mut Cell<'_>, flaw: &mut Option<String>) {
         match (self, cell) {
             (Self::Meant(meaning, stored), cell) => {
@@ -99,6 +100,7 @@ impl Shape {
                 }
             }
             (Self::Map(_, value), Cell::Items(items)) => {
+                // Keys and values come in turns, and only the values are converted.
                 for item in items.iter_mut().skip(1).step_by(2) {
                     value.convert(name, item, flaw);
                 }
