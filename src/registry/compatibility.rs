@@ -32,16 +32,19 @@ pub(super) fn objections(
     }
 
     let level = settings.level();
-    let count = match level {
+    let versions_to_compare = match level {
         "NONE" => 0,
         _ if level.ends_with("_TRANSITIVE") => usize::MAX,
         _ => 1,
     };
-    let group = settings.text("compatibilityGroup");
-    let is_in_group = |version: &Version| {
-        group.is_none_or(|name| version.content.property(name) == draft.content.property(name))
-    };
-    for version in earlier.iter().rev().filter(|version| is_in_group(version)).take(count) {
+    // With a `compatibilityGroup`, only the versions that have the same value for that metadata
+    // property as the new schema are compared.
+    let group_property = settings.text("compatibilityGroup");
+    let comparable = earlier.iter().rev().filter(|version| {
+        group_property
+            .is_none_or(|name| version.content.property(name) == draft.content.property(name))
+    });
+    for version in comparable.take(versions_to_compare) {
         let differences = compare(scope, settings, draft, version)?;
         if !differences.is_empty() {
             reasons.extend(differences);
@@ -49,6 +52,7 @@ pub(super) fn objections(
         }
     }
 
+    // As in Confluent's registry, the last reason names the settings that applied.
     if !reasons.is_empty() {
         reasons.push(format!("{{validateFields: '{validates_fields}', compatibility: '{level}'}}"));
     }
@@ -76,6 +80,8 @@ fn compare(
         _ => Policy::Strict,
     };
 
+    // FORWARD: the old schema must read the new one's records. BACKWARD: the other way round. FULL
+    // needs both, so each direction is checked unless the level names only the other.
     let mut reasons = Vec::new();
     if !settings.level().starts_with("BACKWARD") {
         let differences = old.incompatibilities(&draft.schema, policy);

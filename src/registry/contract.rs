@@ -210,6 +210,7 @@ fn check_rule(rule: &Object, modes: [&str; 3]) -> Result<(), String> {
         Err("its kind must be TRANSFORM or CONDITION".to_owned())
     } else if !modes.contains(&mode) {
         Err(format!("its mode must be one of {}", modes.join(", ")))
+    // These two modes run in both directions, and may have an action for each.
     } else if has_two_actions && !matches!(mode, "WRITEREAD" | "UPDOWN") {
         Err("only the modes WRITEREAD and UPDOWN have two actions".to_owned())
     } else {

@@ -1,5 +1,8 @@
 //! Finds the ways in which a version of a schema harms masking: it may reveal a masked field, empty
 //! an unmasked one, or make masked records invalid. Pure.
+//! Masking hides from a reader the fields with certain tags, such as `PII`. A field that is not
+//! masked is *in clear*.
+//!
 //!
 //! A registration is refused for the flaws that it would add, and `GET /masks/TOPIC` lists those that are there.
 
@@ -29,16 +32,17 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
     );
     let mut gone = Vec::from_iter(before.tagged.difference(&after.tagged));
 
-    // A type with another name takes its fields along.
+    // A masked field that reappears, still masked, under the same simple name has only moved with its
+    // renamed type. Such pairs cancel out.
     gone.retain(|old| {
-        let Some(index) = newly_masked.iter().position(|new| simple_name(new) == simple_name(old))
-        else {
-            return true;
-        };
-        newly_masked.remove(index);
-        false
+        let moved = newly_masked.iter().position(|new| simple_name(new) == simple_name(old));
+        if let Some(index) = moved {
+            newly_masked.remove(index);
+        }
+        moved.is_none()
     });
 
+    // If it reappears in clear under the same simple name, it is certainly revealed.
     let added = Vec::from_iter(after.clear.difference(&before.clear));
     for old in &gone {
         if let Some(new) = added.iter().find(|new| simple_name(new) == simple_name(old)) {
@@ -48,6 +52,8 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
         }
     }
 
+    // Otherwise it may have been renamed, if more masked fields have gone than come, and a field with
+    // a new name is in clear.
     let clear_before = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
     let added =
         Vec::from_iter(added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))));

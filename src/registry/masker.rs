@@ -1,5 +1,10 @@
 //! Masks the values of one topic for one reader, and finds the keys that this reader may not see.
 //!
+//! Masking removes the *hidden* fields of a record: those with a tag, such as `PII`, that the reader
+//! may not see. A *plan* does that for one schema. A *frame* is the schema id of a key or a value,
+//! from its prefix or from a header, and its *holders* are the versions that have this id. If a
+//! value cannot be masked safely it is *emptied*, or *withheld* if its schema may still arrive.
+//!
 //! A schema id can be ambiguous: several contexts may use the number, and a record may have an id
 //! both in a header and in front of its data. So a value is served only if all schemas that it may
 //! name, and that it fits, agree on its masked form. Otherwise it is emptied.
@@ -95,8 +100,9 @@ impl MeaningCache<'_> {
         }
     }
 
-    /// Looks up the id of `frame` under the topic's subjects, caches the result, and returns its
-    /// index. An id that these subjects lack is cached too, with the reason.
+    /// Finds the plans for the schema id of `frame` under the topic's subjects, caches them, and returns
+    /// their index in `meanings`. `bytes` is the header or the data that begins with the id. An id that
+    /// these subjects lack is cached too, with the reason.
     fn learn(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
         let side = self.side;
         let meaning = match side.version(frame) {
@@ -108,7 +114,9 @@ impl MeaningCache<'_> {
             },
             Err((why, is_missed)) => {
                 let mut prefix = bytes[..id_length(frame)].to_vec();
-                // The same id may be right for other messages of Protobuf.
+                // If subjects are named after records, the same id may be right for another message of a
+                // Protobuf file. So the failure is cached only for these message indexes. The index -1
+                // stands for indexes that cannot be read.
                 if side.strategy() != Strategy::Topic
                     && side.holders(frame).iter().any(|holder| holder.content.kind == "PROTOBUF")
                 {
@@ -118,6 +126,7 @@ impl MeaningCache<'_> {
                     write_prefix(frame.id, Format::Protobuf, &indexes, &mut prefix);
                 }
 
+                // The reader waits if the schema is missing but may still arrive.
                 let unusable = if is_missed && side.awaits(frame) {
                     Unusable::NotYet
                 } else {
@@ -272,7 +281,7 @@ impl<'a> Masker<'a> {
             }
         };
 
-        // Mask by the first plan that the data fit. `plans` keeps those that were not tried.
+        // Mask by the first plan that the data fit. Afterwards `plans` has those that were not tried.
         let start = out.len();
         let mut result = Err(AMBIGUOUS);
         while let (Err(_), [plan, others @ ..]) = (result, plans) {
@@ -329,18 +338,19 @@ impl<'a> Masker<'a> {
             return false;
         }
 
-        // Plans of the other formats cover all versions of their family, so they differ only by the
-        // message.
-        let indexes =
+        // A plan of Protobuf or JSON covers the tags of all related versions. So unlike Avro's, it can
+        // give another result only if the two headers name different Protobuf messages.
+        let message_indexes =
             |frame: Frame<'_>| frame.payload(Format::Protobuf).ok().map(|(indexes, _)| indexes);
         let may_differ = |plan: &&Arc<Plan>| {
             plan.format() == Format::Avro
-                || indexes(first) != frame(Some(last), data).and_then(indexes)
+                || message_indexes(first) != frame(Some(last), data).and_then(message_indexes)
         };
         let meaning = self.values.get(&first, earlier);
         let mut plans = meaning.own.iter().flatten().filter(may_differ);
         let conflicts = plans.any(|plan| self.runner.conflicts(plan, &first, data, served));
         if conflicts {
+            // Called only for its side effects: the caller empties the value.
             self.empty(AMBIGUOUS);
         }
         conflicts
@@ -366,23 +376,27 @@ impl<'a> Masker<'a> {
         let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
         let side = self.keys.side;
 
-        // Many keys are numbers or hashes, and some of these begin like a schema id.
-        let is_expected = || header.is_some() || side.has_own_subject();
+        // Many keys are numbers or hashes, and some of these begin like a schema id by chance. An unknown
+        // id without a header is taken for such a key if the key has the 8 bytes of a long, or if the id
+        // is far from those in use and the topic has no subject for keys.
+        let expects_schema = || header.is_some() || side.has_own_subject();
         if side.holders(&frame).is_empty() {
             let id_max = side.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
             let is_near = matches!(frame.id, SchemaId::Id(id) if (1..=id_max).contains(&id));
-            if header.is_none() && (data.len() == 8 || (!is_near && !is_expected())) {
+            if header.is_none() && (data.len() == 8 || (!is_near && !expects_schema())) {
                 return self.is_key_subject_tagged();
             }
             self.has_missed = true;
         }
 
         let meaning = self.keys.get(&frame, header.unwrap_or(data));
-        // A wait for the sync always ends, so a mere likeness is reason enough.
+        // Make the reader wait if the key's schema may still arrive. A wait for a mirror's schema sync
+        // always ends, so during the sync it is enough that the key looks as if it had an id.
         let is_syncing = side.origin.is_some_and(|origin| origin.progress == Progress::Syncing);
+        // Whether the id is registered under this topic's subjects.
         let is_own_id = meaning.foreign.is_none();
         if let Err(Unusable::NotYet(why)) = &meaning.own
-            && (is_own_id || (side.holders(&frame).is_empty() && (is_syncing || is_expected())))
+            && (is_own_id || (side.holders(&frame).is_empty() && (is_syncing || expects_schema())))
         {
             self.withhold(why.clone());
             return true;
@@ -391,19 +405,19 @@ impl<'a> Masker<'a> {
             return true;
         }
 
-        // A key that certainly has a schema, but fits no plan, is hidden if that schema may hide
-        // anything.
+        // If the key certainly has a schema but fits no plan, it is hidden if that schema may hide anything.
         let is_certain = is_own_id || header.is_some();
-        let has_hidden = self
-            .runner
-            .key_has_hidden(meaning.plans(side, &frame), header, data, is_certain)
-            .unwrap_or_else(|| {
-                is_certain
-                    && side
-                        .holders(&frame)
-                        .iter()
-                        .any(|holder| side.family(&[holder]).may_hide(side.state))
-            });
+        let verdict =
+            self.runner.key_has_hidden(meaning.plans(side, &frame), header, data, is_certain);
+        let has_hidden = verdict.unwrap_or_else(|| {
+            is_certain
+                && side
+                    .holders(&frame)
+                    .iter()
+                    .any(|holder| side.family(&[holder]).may_hide(side.state))
+        });
+
+        // A key with an id in its header may have another id in front of its data.
         has_hidden || (header.is_some() && self.key_prefix_hides(data))
     }
 

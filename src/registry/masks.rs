@@ -1,5 +1,8 @@
 //! Gathers the versions whose tags apply to a record, and caches the plans compiled from them.
 //!
+//! Masking hides from a reader the fields with certain tags, such as `PII`, and a *plan* does that
+//! for the records of one schema. A tag in one version counts for all related versions.
+//!
 //! These versions are called a family: all versions of the record's subjects and of the subjects
 //! that these reference, including the soft-deleted ones. A plan is used only while each of these
 //! subjects is unchanged.
@@ -81,7 +84,8 @@ type LazyPlan = OnceLock<Result<Arc<Plan>, Unusable>>;
 
 impl Masks {
     /// Returns the family of `subjects` as they are in `state`, from the cache unless one of its
-    /// subjects has changed.
+    /// subjects has changed. `hidden` has the tags that the reader may not see, `pseudonyms` those whose
+    /// values are replaced by hashes, and `approval` the topic's list of the fields that may be shown.
     pub(super) fn family(
         &self,
         state: &State,
@@ -245,9 +249,9 @@ impl Family {
         Ok(Analysis { tagging, versions })
     }
 
-    /// Finds the fields with a `hidden` tag, by the schemas' texts and their metadata. A version
-    /// that cannot be parsed, as for a missing reference, is left out, unless its text may have
-    /// such a tag.
+    /// Finds the fields with a `hidden` tag in all versions of the family. A version whose references
+    /// cannot be resolved is left out, unless its text may have such a tag: then this fails, since
+    /// showing its fields would be unsafe.
     fn find_tags(&self, state: &State, hidden: Hidden<'_>) -> Result<Analysis, String> {
         let members: Vec<_> = self.versions().collect();
         if members.len() > VERSIONS_MAX {
@@ -259,19 +263,19 @@ impl Family {
         let mut sources = Vec::new();
         let mut paths = Vec::new();
         let mut versions = Vec::new();
-        let mut references = 0;
+        let mut reference_count = 0;
         for version in members {
-            let tags = version
-                .content
-                .metadata
-                .iter()
-                .flat_map(|metadata| &metadata.tags)
-                .filter(|(_, tags)| tags.iter().any(|tag| hidden.has(tag)));
-            paths.extend(tags.map(|(path, _)| (self.label(&version.subject), path.as_str())));
+            // Besides the tags in its text, a version's metadata can give tags to fields by their paths.
+            for (path, tags) in version.content.metadata.iter().flat_map(|metadata| &metadata.tags)
+            {
+                if tags.iter().any(|tag| hidden.has(tag)) {
+                    paths.push((self.label(&version.subject), path.as_str()));
+                }
+            }
 
             match self.source(state, version) {
                 Ok(source) => {
-                    references += source.references.len();
+                    reference_count += source.references.len();
                     sources.push(source);
                     versions.push((version.clone(), OnceLock::new()));
                 }
@@ -283,7 +287,7 @@ impl Family {
                 }
                 Err(_) => {}
             }
-            if references > 50 * VERSIONS_MAX {
+            if reference_count > 50 * VERSIONS_MAX {
                 return Err("the versions of its subject have too many references".to_owned());
             }
         }

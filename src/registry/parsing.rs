@@ -34,7 +34,9 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Adds the schemas that `content` references, depth first. `referrer` is its subject.
+    /// Collects the schemas that `content` references, directly or not, each after those that it uses
+    /// itself. `referrer` is the subject of `content`. Fails for a cycle, and for a reference that is
+    /// missing or that the client may not read.
     fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
         for reference in &content.references {
             let subject = reference.subject_from(referrer);
@@ -47,16 +49,15 @@ impl<'a> Search<'a> {
                 )));
             };
 
+            // `chain` has the versions whose references are being visited.
             if self.chain.iter().any(|ancestor| std::ptr::eq(*ancestor, &**version)) {
-                let chain: Vec<_> = self
-                    .chain
-                    .iter()
-                    .chain([&&**version])
-                    .map(|link| format!("{} version {}", link.subject, link.number))
-                    .collect();
-                let chain = chain.join(" -> ");
+                let links = self.chain.iter().copied().chain([&**version]);
+                let labels: Vec<_> =
+                    links.map(|link| format!("{} version {}", link.subject, link.number)).collect();
+                let chain = labels.join(" -> ");
                 return Err(Fault::invalid_schema(format!("its references form a cycle: {chain}")));
             }
+            // A name that was collected already keeps its first schema.
             if !self.names.insert(&reference.name) {
                 continue;
             }
@@ -231,9 +232,9 @@ impl Draft {
 
         // Replace a reference to the latest version by that version's number.
         for reference in &mut content.references {
-            if let Some(version) =
-                scope.state.version(&reference.subject_from(subject), reference.version, true)
-            {
+            let with_deleted = true;
+            let target = reference.subject_from(subject);
+            if let Some(version) = scope.state.version(&target, reference.version, with_deleted) {
                 reference.version = version.number;
             }
         }
@@ -257,7 +258,8 @@ impl Draft {
         self
     }
 
-    /// The first of `versions` that is this schema. Stored schemas are parsed only if none has the very same text.
+    /// Returns the first of `versions` that has this schema, with the same metadata and rules. Texts are
+    /// compared first, so that stored schemas are parsed only if none has the very same text.
     pub(super) fn find<'a>(
         &self,
         scope: Scope<'_>,
@@ -294,8 +296,8 @@ impl Draft {
         })
     }
 
-    /// The first of `versions` that equals this schema after normalization (of key order, for example). A Protobuf
-    /// descriptor also matches a text with options that the registry drops from descriptors.
+    /// Returns the first of `versions` that equals this schema once both are normalized, which sorts keys
+    /// and fields. The order of the references does not matter.
     pub(super) fn find_normalized<'a>(
         &self,
         scope: Scope<'_>,
@@ -321,6 +323,8 @@ impl Draft {
             return matching;
         }
 
+        // A Protobuf descriptor lacks custom options. So it also matches a stored text that has the same
+        // descriptor.
         let sent_hash = hash(&self.schema.normalized_descriptor()?);
         candidates().find(|version| descriptor_hash(scope, version) == Some(sent_hash))
     }

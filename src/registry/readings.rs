@@ -1,5 +1,9 @@
 //! The schemas with which a key or a value may have been written, given its id.
 //!
+//! Masking hides from a reader the fields with certain tags, such as `PII`, so it must know a record's
+//! schema for sure. A *plan* masks the records of one schema, and a *family* is the set of versions
+//! whose tags count for each other.
+//!
 //! A value is shown only if its schema is registered under the subject that the topic's name strategy gives. Otherwise
 //! the id of any untagged schema would lift the mask. Even then the id may have other meanings: each context counts its
 //! own ids, and so does the source of a mirror.
@@ -145,9 +149,10 @@ impl<'a> Side<'a> {
         [version].into_iter().chain(others.filter(is_rival)).collect()
     }
 
-    /// Returns the family of `versions`: their subjects, the relatives of these, and their
-    /// namesakes in the contexts for tags. The topic's own subject always belongs to it, so that no
-    /// alias and no other strategy lifts its tags.
+    /// Returns the family whose tags apply to records of `versions`. It has their subjects, the subjects
+    /// related to these (see `relatives`), and the subjects of the same names in the contexts that only
+    /// add tags. The topic's own subject always belongs to it, so that neither an alias nor another name
+    /// strategy can escape its tags.
     pub(super) fn family(&self, versions: &[&Version]) -> Arc<Family> {
         let own_subject = self.own_subject();
         let mut subjects = BTreeSet::from([self.state.unaliased(own_subject.clone()), own_subject]);
@@ -160,14 +165,20 @@ impl<'a> Side<'a> {
             }
         }
 
+        // A subject gets more tags from its namesake in the context for tags: in this registry's, and in
+        // the one that was copied from a mirror's source.
         let source_tags = format!("{}{}", self.context(), names::TAGS);
-        let added: Vec<_> = subjects
-            .iter()
-            .flat_map(|subject| {
-                [names::TAGS, &source_tags].map(|tags| names::join(tags, names::split(subject).1))
-            })
-            .filter(|subject| self.state.has_subject(subject, true))
-            .collect();
+        let mut added = Vec::new();
+        for subject in &subjects {
+            let (_, bare_name) = names::split(subject);
+            for tag_context in [names::TAGS, &source_tags] {
+                let namesake = names::join(tag_context, bare_name);
+                let with_deleted = true;
+                if self.state.has_subject(&namesake, with_deleted) {
+                    added.push(namesake);
+                }
+            }
+        }
         subjects.extend(added);
 
         let (pseudonyms, approval) = match self.topic.details {
@@ -181,8 +192,8 @@ impl<'a> Side<'a> {
         self.masks.family(self.state, subjects, self.topic.hidden, pseudonyms, approval)
     }
 
-    /// Returns the plans for data that name `version` by `id`: that of `version` first, then those
-    /// of the id's other meanings that may mask differently.
+    /// Returns the plans for data that name `version` by `id`. The plan of `version` comes first. The
+    /// same number may mean other schemas in other contexts, and those that may mask differently follow.
     pub(super) fn plans(&self, id: SchemaId, version: &'a Version) -> Plans {
         let meanings = self.meanings(version);
         let family = self.family(&meanings);
@@ -206,6 +217,8 @@ impl<'a> Side<'a> {
             .chain(others.iter().filter(differs))
             .map(|version| family.plan(self.state, version))
             .collect();
+
+        // Compiling plans makes the cache grow.
         if family.bytes() > bytes_before {
             self.masks.trim();
         }
@@ -229,9 +242,10 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Checks a mirrored record: fails unless its source means `version` by its id, and has no tags
-    /// for `family` that are missing here. `version` is `None` for a guid, which cannot be
-    /// ambiguous.
+    /// Checks that a record which a mirror has copied from another cluster can be masked with the schemas
+    /// of this registry. Its id was assigned by the source's registry. So this fails unless the id means
+    /// `version` there too, and no schema that may add tags to `family` is missing here. `version` is
+    /// `None` for a guid, which means the same schema everywhere.
     pub(super) fn check_origin(
         &self,
         version: Option<&Version>,
@@ -247,6 +261,7 @@ impl<'a> Side<'a> {
             ));
         }
 
+        // The mirror's schema sync stores a list of the source's versions that this registry lacks.
         let Some(comparison) = self.comparison() else { return Ok(()) };
         if comparison.is_cut_off {
             return Err(format!("thousands of schemas of the cluster {cluster} are missing"));
@@ -254,6 +269,7 @@ impl<'a> Side<'a> {
         for missing in &comparison.missing {
             let id = missing.id;
             let subject = &missing.subject;
+            // A missing version matters if it gives the record's id another meaning, or may add tags.
             let is_rival = |local: &Version| {
                 local.id == id
                     && local.context() == names::context_of(subject)

@@ -76,18 +76,14 @@ impl Key {
 
     /// Serializes the key exactly as Confluent's registry does since 6.2.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let with_subject = |kind: &str, subject: &str| match subject {
-            "" => json!({"keytype": kind, "magic": 0}),
-            _ => json!({"keytype": kind, "subject": subject, "magic": 0}),
-        };
         let key = match self {
             Self::Schema(subject, number) => {
                 json!({"keytype": "SCHEMA", "subject": &**subject, "version": number, "magic": 1})
             }
-            Self::Config(subject) => with_subject("CONFIG", subject),
-            Self::Mode(subject) => with_subject("MODE", subject),
-            Self::DeleteSubject(subject) => with_subject("DELETE_SUBJECT", subject),
-            Self::ClearSubject(subject) => with_subject("CLEAR_SUBJECT", subject),
+            Self::Config(subject) => subject_key("CONFIG", subject),
+            Self::Mode(subject) => subject_key("MODE", subject),
+            Self::DeleteSubject(subject) => subject_key("DELETE_SUBJECT", subject),
+            Self::ClearSubject(subject) => subject_key("CLEAR_SUBJECT", subject),
             Self::Context(context) => {
                 json!({"keytype": "CONTEXT", "tenant": "default", "context": context, "magic": 0})
             }
@@ -95,9 +91,17 @@ impl Key {
             Self::Comparison(cluster) => {
                 json!({"keytype": "NOOP", COMPARED_WITH: cluster, "magic": 0})
             }
-            Self::Other => with_subject("NOOP", ""),
+            Self::Other => subject_key("NOOP", ""),
         };
         key.to_string().into_bytes()
+    }
+}
+
+/// The key of a record of the type `kind`. An empty `subject`, the whole registry, is left out.
+fn subject_key(kind: &str, subject: &str) -> Value {
+    match subject {
+        "" => json!({"keytype": kind, "magic": 0}),
+        _ => json!({"keytype": kind, "subject": subject, "magic": 0}),
     }
 }
 

@@ -1,5 +1,7 @@
 //! The subjects that are versions of each other, where subjects are named after records.
 //!
+//! Masking hides the fields with certain tags, and a tag in one version must count for all others.
+//! That needs care under `RecordNameStrategy` and `TopicRecordNameStrategy`.
 //! There a new name or namespace begins a new subject, and one file of Protobuf is registered under each of its
 //! messages. Readers still take the records of one for the other, so their tags count for each other.
 
@@ -61,6 +63,7 @@ pub(super) fn find(state: &State, subject: &str, prefix: &str) -> BTreeSet<Strin
     let mut to_visit = vec![subject];
     let mut searched_names = BTreeSet::new();
     while let Some(next) = to_visit.pop() {
+        // Subjects that share a Protobuf file share its id.
         let versions = state.versions(next);
         let mut related: Vec<_> = versions
             .iter()
@@ -71,6 +74,7 @@ pub(super) fn find(state: &State, subject: &str, prefix: &str) -> BTreeSet<Strin
             .collect();
         related.extend(state.aliases().filter(|(_, to)| to == next).map(|(name, _)| name));
 
+        // Search once for each record name, since that looks at all subjects.
         let record_names = versions
             .iter()
             .flat_map(|version| aliases(version))

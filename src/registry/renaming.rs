@@ -1,4 +1,8 @@
-//! Another registry's schemas for a link that renames topics: only those of its topics, in a context of its own.
+//! Renames another registry's subjects for a mirror link that renames its topics.
+//!
+//! A link copies topics from another cluster, and their schemas with them. If it calls `orders`
+//! `eu.orders`, the subjects must follow, and they go into a context of their own, so that their
+//! ids do not collide with the local ones:
 //!
 //! ```text
 //! orders-value ─► :.eu:eu.orders-value, with the alias eu.orders-value
@@ -52,9 +56,9 @@ impl State {
             names::join(&nested_context(names::context_of(subject)), names::split(subject).1)
         };
 
-        // `copied` has the old and the new name of each subject to copy. `shared` has the subjects
-        // that only move into the context, without a new name.
-        let mut new = Self::default();
+        // Choose what to copy. `copied` has the old and the new name of each subject. `shared` has the
+        // subjects that belong to no topic: they move into the context, but keep their names.
+        let mut renamed = Self::default();
         let mut copied = BTreeSet::new();
         let mut shared = Vec::new();
         for name in self.subject_and_alias_names() {
@@ -64,27 +68,29 @@ impl State {
                 }
                 continue;
             };
-            let meant = self.unaliased(name.to_owned());
-            let subject = names::join(&nested_context(names::context_of(&meant)), &bare);
+            let target = self.unaliased(name.to_owned());
+            let subject = names::join(&nested_context(names::context_of(&target)), &bare);
             let references =
-                self.versions(&meant).iter().flat_map(|version| &version.content.references);
-            shared.extend(references.map(|reference| reference.subject_from(&meant)));
+                self.versions(&target).iter().flat_map(|version| &version.content.references);
+            shared.extend(references.map(|reference| reference.subject_from(&target)));
+            // Clients look a subject up in the default context, so an alias leads them to the copy.
             if names::context_of(name) == DEFAULT {
-                new.insert_alias(bare, subject.clone());
+                renamed.insert_alias(bare, subject.clone());
             }
-            copied.insert((meant, subject));
+            copied.insert((target, subject));
         }
 
+        // The tags that were added to a shared subject come along.
+        let tag_subjects: Vec<_> =
+            shared.iter().map(|subject| names::join(TAGS, names::split(subject).1)).collect();
+        shared.extend(tag_subjects);
         // A reference keeps its name even if it is a topic's subject, which may be mirrored only later.
-        shared.extend(
-            shared.clone().iter().map(|subject| names::join(TAGS, names::split(subject).1)),
-        );
-        copied.extend(
-            self.with_references(shared)
-                .into_iter()
-                .map(|subject| (subject.clone(), moved(&subject))),
-        );
+        for subject in self.with_references(shared) {
+            let new_name = moved(&subject);
+            copied.insert((subject, new_name));
+        }
 
+        // Copy the versions, with their references pointing at the moved subjects.
         for (from, to) in copied {
             for version in self.versions(&from) {
                 let mut content = Content::clone(&version.content);
@@ -97,12 +103,18 @@ impl State {
                     (content.guid() != version.guid).then(|| STANDARD.encode(version.guid));
                 let subject = to.as_str().into();
                 let content = Arc::new(content);
-                new.insert(Version { subject, content, stored_hash, ..Version::clone(version) });
+                renamed.insert(Version {
+                    subject,
+                    content,
+                    stored_hash,
+                    ..Version::clone(version)
+                });
             }
         }
+
         for (old_context, id) in &self.highest_ids {
-            new.reserve_id(&nested_context(old_context), *id);
+            renamed.reserve_id(&nested_context(old_context), *id);
         }
-        new
+        renamed
     }
 }

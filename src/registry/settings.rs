@@ -66,11 +66,13 @@ impl Settings {
                     rules.iter().try_for_each(Rules::check)?;
                     json!(rules.map(|rules| rules.to_json()))
                 }
+                // The remaining names are unknown settings.
                 _ if !is_given(name) => Value::Null,
                 _ if self.0.get(name) == body.get(name) => continue,
                 _ => return Err(unknown(name)),
             };
 
+            // The level is sent as `compatibility`, but stored as `compatibilityLevel`.
             let name = if name == LEVEL_SENT { LEVEL } else { name };
             if value.is_null() || value == "" {
                 self.0.shift_remove(name);

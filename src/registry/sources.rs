@@ -96,8 +96,9 @@ impl Comparison {
 }
 
 impl State {
-    /// Compares `other` with this registry, which is that of `cluster`, and returns the request
-    /// that stores the result in `other`. Returns `None` if `other` has that result already.
+    /// Lists the versions of this registry, which is that of the source `cluster`, that the registry
+    /// `other` lacks. Returns the request that stores this list in `other`, or `None` if `other` has the
+    /// same list already.
     pub fn comparison_for(&self, other: &Self, cluster: &str) -> Option<Request> {
         let referenced: BTreeSet<_> =
             self.all()
@@ -107,6 +108,8 @@ impl State {
                     })
                 })
                 .collect();
+
+        // A version with another id or guid under the same number counts as missing too.
         let lacks = |version: &Version| {
             let theirs = other.version(&version.subject, version.number, true);
             theirs.is_none_or(|theirs| (theirs.id, theirs.guid) != (version.id, version.guid))

@@ -102,6 +102,7 @@ impl State {
             return Ok(());
         }
 
+        // A new allocation tells this state from all earlier ones.
         self.revision = Arc::default();
         let Some(value) = value.filter(|value| !value.is_empty()) else {
             self.remove(&key, raw);
@@ -121,6 +122,7 @@ impl State {
         let weight = json::weight(&value) + 4 * raw.len();
         self.set(&key, value, timestamp)?;
 
+        // Account for the memory of the records that stay in the state, less that of the replaced one.
         if matches!(
             key,
             Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_) | Key::Comparison(_)
@@ -153,6 +155,7 @@ impl State {
                 self.contexts.insert(context.clone());
             }
             Key::DeleteSubject(subject) => {
+                // Soft-deletes the subject's versions up to the given one.
                 let last = records::required(&value, "version")?;
                 let versions =
                     self.versions(subject).iter().filter(|version| version.number <= last);
@@ -162,10 +165,12 @@ impl State {
                 }
             }
             Key::ClearSubject(owner) => {
-                let is_cleared = |version: &&Arc<Version>| {
-                    version.is_deleted && names::covers(owner, &version.subject)
-                };
-                let cleared: Vec<_> = self.all().filter(is_cleared).cloned().collect();
+                // Forgets the soft-deleted versions of a subject, or of a whole context.
+                let cleared: Vec<_> = self
+                    .all()
+                    .filter(|version| version.is_deleted && names::covers(owner, &version.subject))
+                    .cloned()
+                    .collect();
                 for version in cleared {
                     self.forget(&version.subject, version.number);
                     // The version's own record is still in the topic, and needs a tombstone.
@@ -181,8 +186,11 @@ impl State {
         Ok(())
     }
 
-    /// Applies a tombstone whose key is serialized as `raw`. If the key has live records in other
-    /// spellings, it becomes a leftover that needs further tombstones.
+    /// Applies a tombstone whose key is serialized as `raw`.
+    ///
+    /// Other registries serialize the same key in other ways, its *spellings*, and compaction compares
+    /// bytes. So if the topic still has records in other spellings, the key is noted in `leftovers`,
+    /// and needs a tombstone for each.
     fn remove(&mut self, key: &Key, raw: &[u8]) {
         match key {
             Key::Schema(subject, number) => self.forget(subject, *number),

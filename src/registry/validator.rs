@@ -126,6 +126,8 @@ impl<'a> Validator<'a> {
     ) -> Result<(Vec<u8>, &'a Arc<Version>), String> {
         let state = self.state;
         let topic = self.topic;
+        // `holders` are the versions with this id, in the order of their subjects. `prefix` is the id as
+        // it is written in a record.
         let (holders, mut prefix) = match frame.id {
             SchemaId::Id(id) => (state.with_id(id), [&[0][..], &id.to_be_bytes()].concat()),
             SchemaId::Guid(guid) => (state.with_guid(&guid), [&[1][..], &guid].concat()),
@@ -145,6 +147,8 @@ impl<'a> Validator<'a> {
                 if self.strategy == Strategy::Record { name } else { format!("{topic}-{name}") };
             (subject, Some(version))
         };
+
+        // The target of an alias names its own context. Any other subject is in this validator's.
         let subject = match state.unaliased(subject.clone()) {
             same if same == subject => names::join(self.context, &same),
             other => other,

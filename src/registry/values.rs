@@ -66,7 +66,8 @@ impl<'a> TopicSchemas<'a> {
         (newest.content.kind == "JSON").then(|| self.parse(newest, false))
     }
 
-    /// The schema that a frame names, under any strategy for subjects.
+    /// Finds and parses the schema that `frame` names. It must be registered under a subject of this
+    /// topic by one of the three name strategies, which are tried in turn.
     ///
     /// # Errors
     /// The reason why the id names no schema of this topic. That takes little time, and parsing may take long.
@@ -75,6 +76,8 @@ impl<'a> TopicSchemas<'a> {
         let by_topic = self.side(masks, Strategy::Topic);
         let version_by =
             |strategy| Some((self.side(masks, strategy).version(frame).ok()?.1, strategy));
+
+        // A missing schema may still arrive while a mirror or an import is under way.
         let may_come = self.origin.is_some_and(|origin| origin.progress != Progress::Stopped)
             || self.state.mode_in_effect(&by_topic.own_subject()).imports();
         let unusable = if may_come { Unusable::NotYet } else { Unusable::Never };
@@ -85,6 +88,8 @@ impl<'a> TopicSchemas<'a> {
                 .or_else(|| version_by(Strategy::Record))
                 .ok_or(unusable(why))?,
         };
+
+        // A record that a mirror has copied has its source's id, which must mean the same schema here.
         let by_number = matches!(frame.id, SchemaId::Id(_)).then_some(&**version);
         by_topic.check_origin(by_number, &by_topic.family(&[version])).map_err(unusable)?;
 
@@ -94,6 +99,7 @@ impl<'a> TopicSchemas<'a> {
         let has_rival =
             by_topic.meanings(version).iter().any(|other| other.content != version.content);
         let is_unrelated = strategy == Strategy::Record && self.strategy != strategy;
-        Ok(self.parse(version, by_number.is_some() && (has_rival || is_unrelated)))
+        let is_guess = by_number.is_some() && (has_rival || is_unrelated);
+        Ok(self.parse(version, is_guess))
     }
 }

@@ -15,6 +15,8 @@ pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value
     let method = call.request.method.as_str();
     let owner = call.target.name(name);
     call.need(if method == "GET" { Need::Read } else { Need::Configure }, &owner)?;
+    // Whether a GET answers with the settings in effect, which may come from the context or the
+    // registry, and not only with those set on the owner itself.
     let inherits = call.target.flag("defaultToGlobal") || matches!(owner.as_str(), "" | GLOBAL);
 
     match (kind, method) {
@@ -48,8 +50,8 @@ fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
     Some(json!(settings.or_level(call.settings(owner).level()).fields()))
 }
 
-/// Applies a PUT to the owner's settings. Changing an alias needs the right to the masked tags that
-/// depend on the subject.
+/// Applies a `PUT /config` to the owner's settings. An alias changes which tags mask a topic's
+/// fields, so only a user who may see these fields can change it.
 fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     let mut settings = call.state.own_settings(&owner).cloned().unwrap_or_default();
     let body = call.body()?;

@@ -1,5 +1,8 @@
 //! Versions from another registry, for the schema sync of a cluster mirror: which are missing, and the route that
 //! stores one with its id and its number. It works in every mode, so that a read-only registry can follow its source.
+//!
+//! A mirror copies topics from another cluster. Their records have the ids of that cluster's
+//! registry, so its *schema sync* copies the schemas with these ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +25,11 @@ use vltava_schemas::TEXT_BYTES_MAX;
 fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     let id = version.id;
     let number = version.number;
-    let is_rival = |other: &Arc<Version>| {
-        other.context() == version.context() && other.content != version.content
-    };
-    if state.with_id(id).iter().any(is_rival) {
+    let has_other_schema = state
+        .with_id(id)
+        .iter()
+        .any(|other| other.context() == version.context() && other.content != version.content);
+    if has_other_schema {
         return Err(format!("Conflict: the id {id} belongs to another schema here"));
     }
 
@@ -135,12 +139,15 @@ impl State {
     }
 }
 
-/// The records that give another registry all versions and aliases that the sender may read.
+/// Answers `GET /copies`: all versions and aliases that the sender may read, as pairs of a key and a
+/// value in the format of the registry's topic.
 pub(super) fn list(call: &Call<'_>) -> Value {
+    // The tags added to a subject are visible to those who may see that subject.
     let is_seen = |subject: &str| match names::split(subject) {
         (names::TAGS, bare) => call.rights.sees(bare),
         _ => call.rights.sees(subject),
     };
+
     let versions = call
         .state
         .subjects()
@@ -154,6 +161,7 @@ pub(super) fn list(call: &Call<'_>) -> Value {
             let (context, bare) = names::split(&to);
             (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
         });
+
     versions
         .chain(aliases)
         .map(|(key, value): (Key, Value)| {
@@ -178,8 +186,9 @@ fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, 
     Ok(json!({"alias": alias}))
 }
 
-/// Stores the version in the body, which is the value of a SCHEMA record, or an alias. It needs the permissions of an
-/// import.
+/// Answers `PUT /copies`: stores the version in the body, with its own id and number, unless it is
+/// there already. The body is the value of a SCHEMA record, or else an alias. The sender needs the
+/// permissions of an import.
 pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     call.need(Need::Configure, "")?;
     let state = call.state;
@@ -200,6 +209,8 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     if version.content.text.len() >= TEXT_BYTES_MAX {
         return Err(Fault::too_large(format!("it must have fewer than {TEXT_BYTES_MAX} bytes")));
     }
+
+    // The references must be copied before the versions that use them.
     for reference in &version.content.references {
         let used = reference.subject_from(&subject);
         call.need(Need::Read, &used)?;
@@ -210,6 +221,7 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
 
     if lacks(state, &version).map_err(|why| Fault::new(409, why))? {
         let context = version.context();
+        // The first version of a context also registers the context.
         if state.contexts().all(|existing| existing != context) {
             let value = json!({"tenant": "default", "context": context});
             call.write(&Key::Context(context.to_owned()), Some(value));

@@ -30,24 +30,24 @@ pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     }
 
     call.check_writable(&subject)?;
-    let gone = if is_permanent { versions.iter().collect() } else { live.clone() };
-    check_unreferenced(call, &gone, is_permanent)?;
+    let to_delete = if is_permanent { versions.iter().collect() } else { live.clone() };
+    check_unreferenced(call, &to_delete, is_permanent)?;
 
     if !is_permanent {
         // Compaction keeps only the subject's latest deletion record, so it must also cover the versions of the
         // previous one.
         let value = json!({"subject": subject, "version": highest});
         call.write(&Key::DeleteSubject(subject), Some(value));
-        call.deleted += gone.len() as u64;
+        call.deleted += to_delete.len() as u64;
     } else if live.is_empty() {
-        erase(call, &gone)?;
+        erase(call, &to_delete)?;
         erase_settings(call, &subject);
     } else {
         let why =
             format!("Subject '{subject}' was not deleted first before being permanently deleted");
         return Err(Fault::new(40405, why));
     }
-    Ok(gone.iter().map(|version| version.number).collect())
+    Ok(to_delete.iter().map(|version| version.number).collect())
 }
 
 /// Deletes a version softly, or with `permanent=true` for good, which requires that it is
@@ -57,9 +57,10 @@ pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<V
     let subject = call.subject(name, Need::Delete)?;
     let number = version_number(number)?;
     let is_permanent = call.target.flag("permanent");
+    let with_deleted = true;
     let version = state
-        .version(&subject, number, true)
-        .ok_or_else(|| call.missing(&subject, true, Fault::no_version(number)))?;
+        .version(&subject, number, with_deleted)
+        .ok_or_else(|| call.missing(&subject, with_deleted, Fault::no_version(number)))?;
     let named = format!("Subject '{subject}' Version {}", version.number);
     if !is_permanent && version.is_deleted {
         let why = format!("{named} was soft deleted. Set permanent=true to delete it for good");
@@ -75,6 +76,7 @@ pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<V
         call.deleted += 1;
     } else if version.is_deleted {
         erase(call, &[version])?;
+        // `state` is from before this call, so it still has the erased version.
         if state.versions(&subject).len() == 1 {
             erase_settings(call, &subject);
         }
@@ -99,11 +101,11 @@ pub(super) fn context(call: &mut Call<'_>, name: &str) -> Result<Answer, Fault> 
 /// cannot be deleted for good.
 pub(super) fn check_unreferenced(
     call: &Call<'_>,
-    gone: &[&Arc<Version>],
+    to_delete: &[&Arc<Version>],
     is_permanent: bool,
 ) -> Result<(), Fault> {
     let deleted_keys: BTreeSet<_> =
-        gone.iter().map(|version| (&*version.subject, version.number)).collect();
+        to_delete.iter().map(|version| (&*version.subject, version.number)).collect();
     let staying = call
         .state
         .all()
@@ -116,6 +118,7 @@ pub(super) fn check_unreferenced(
                 continue;
             }
 
+            // Name the referrer only to a client that may see it.
             let first = if call.rights.sees(&referrer.subject) {
                 format!("the schema with the id {}", referrer.id)
             } else {

@@ -59,6 +59,8 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
 /// Lists the versions of all visible subjects that pass the query's filters, as JSON text.
 pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     let prefix = call.target.name(call.target.value("subjectPrefix").unwrap_or_default());
+
+    // With `aliases=true`, a subject is also listed if one of its aliases has the prefix.
     let mut aliases: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     if call.target.flag("aliases") {
         for (name, subject) in call.state.aliases() {
@@ -73,6 +75,7 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     let subjects = call.state.subjects().filter(|(name, _)| {
         (names::has_prefix(name, &prefix) || aliases.contains_key(*name)) && call.rights.sees(name)
     });
+
     let matching = subjects
         .flat_map(|(_, versions)| {
             let wanted: Vec<_> =
@@ -89,6 +92,7 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     // Built as text: a JSON tree of all schemas would take many times the memory.
     let mut shown = String::from("[");
     for (count, version) in call.target.page(matching, SCHEMAS_MAX)?.enumerate() {
+        // This costs nothing, but fails if the request has been cut short.
         call.scope.spend(0)?;
         let mut entry = call.show_whole(version)?;
         if let Some(names) = aliases.get(&*version.subject) {
@@ -99,7 +103,10 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
             let why = format!("The answer is too large: ask with limit={}", count.max(1));
             return Err(Fault::new(422, why));
         }
-        shown.extend([if count > 0 { "," } else { "" }, &entry]);
+        if count > 0 {
+            shown.push(',');
+        }
+        shown.push_str(&entry);
     }
     shown.push(']');
     Ok(shown)

@@ -1,5 +1,10 @@
 //! Lists the fields that a topic masks in each version, by the plans that mask its records (`GET /masks/TOPIC`), and
 //! refuses a version that would change them for the worse.
+//!
+//! A topic can mask the fields with certain tags, such as `PII`, for readers without the right to
+//! these tags. A *flaw* is a way in which a version harms that: see `flaws`. A *problem* is only
+//! reported, such as a tag that masks nothing. A *family* is the set of versions whose tags count
+//! for each other.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -71,12 +76,12 @@ pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     Ok(json!({"topic": name, "tags": masks.0, "versions": rows, "problems": problems}))
 }
 
-/// Refuses the records of a call, which add a version to `subject`, if they give the masks of a topic a new flaw.
+/// Refuses a registration under `subject` if it would give the masks of any topic a new flaw. The new
+/// version is still only in `call.records`. A user who may see the masked fields can insist.
 pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), Fault> {
     let affected = call.affected_by(subject);
-    let topics = call
-        .rights
-        .topics_masked_by(&Vec::from_iter(affected.iter().map(|name| names::split(name).1)));
+    let bare_names: Vec<_> = affected.iter().map(|name| names::split(name).1).collect();
+    let topics = call.rights.topics_masked_by(&bare_names);
     if topics.is_empty() {
         return Ok(());
     }
@@ -90,13 +95,13 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
     for record in &call.records {
         after.apply(&record.key, record.value.as_deref(), 0).map_err(|why| Fault::new(500, why))?;
     }
-    let is_affected =
-        |other: &str| affected.iter().any(|name| names::split(name).1 == names::split(other).1);
+    let is_affected = |other: &str| bare_names.contains(&names::split(other).1);
     for (topic, masks) in &topics {
         let flaws = |state| {
             Report::build(call, call.scope.hidden().with_state(state), topic, masks, &is_affected)
                 .map(|report| report.flaws)
         };
+        // The flaws that were there before do not count. Most versions have none, and skip this work.
         let mut added = flaws(&after)?;
         if !added.is_empty() {
             added = &added - &flaws(call.state)?;
@@ -164,9 +169,11 @@ impl Report {
                 ..Self::default()
             };
 
+            // Examine all versions of the subjects for the topic's values, and then for its keys.
             for is_key in [false, true] {
                 let side = Side { masks: &Masks::default(), state, topic, is_key, origin: None };
                 for subject in subjects(&side).into_iter().filter(|subject| is_wanted(subject)) {
+                    // Each subject gets an empty cache of plans, and starts without a previous version.
                     let side = Side { masks: &Masks::default(), ..side };
                     report.previous = None;
                     for version in state.versions(&subject) {
@@ -175,9 +182,10 @@ impl Report {
                 }
             }
 
-            let idle = report.paths.difference(&report.used_paths);
+            let unused_paths = report.paths.difference(&report.used_paths);
             report.problems.extend(
-                idle.map(|path| format!("The path '{path}' of the tag {tag} masks nothing.")),
+                unused_paths
+                    .map(|path| format!("The path '{path}' of the tag {tag} masks nothing.")),
             );
             if !report.is_used {
                 report.problems.insert(format!("The tag {tag} masks nothing."));
@@ -186,7 +194,8 @@ impl Report {
         Ok(report)
     }
 
-    /// Adds the row, the flaws and the problems of one version, for the one hidden tag of `side`.
+    /// Adds to the report what one version masks (a row), its flaws and its problems. `side` is the keys
+    /// or the values of the topic, with a single hidden tag.
     fn add<'a>(
         &mut self,
         call: &Call<'_>,
@@ -194,7 +203,8 @@ impl Report {
         side: Side<'a>,
         version: &'a Version,
     ) -> Result<(), Fault> {
-        // Checks the rights to its references, and the limits of the request.
+        // The schema is parsed only to check the rights to its references and the limits of the request.
+        // Other errors show up below, as a flaw.
         if let Err(fault) = parse_stored(scope, version)
             && (fault.code == Fault::DENIED || scope.is_cut_short())
         {
@@ -204,18 +214,22 @@ impl Report {
         // Charge for each family once, and note the paths that its metadata give for the tag.
         let family = side.family(&side.meanings(version));
         let hidden = side.topic.hidden;
-        if self.family.replace(family.clone()).is_none_or(|last| !Arc::ptr_eq(&last, &family)) {
+        let last_family = self.family.replace(family.clone());
+        if last_family.is_none_or(|last| !Arc::ptr_eq(&last, &family)) {
             scope.spend(
                 family.versions().map(|member| vltava_schemas::weight(&member.content.text)).sum(),
             )?;
-            let seen = family.versions().filter(|member| call.rights.sees(&member.subject));
-            let paths = seen
-                .flat_map(|member| &member.content.metadata)
-                .flat_map(|metadata| &metadata.tags)
-                .filter(|(_, tags)| tags.iter().any(|tag| Hidden(hidden).has(tag)));
-            self.paths.extend(paths.map(|(path, _)| path.clone()));
+
+            let visible = family.versions().filter(|member| call.rights.sees(&member.subject));
+            let all_metadata = visible.flat_map(|member| &member.content.metadata);
+            for (path, tags) in all_metadata.flat_map(|metadata| &metadata.tags) {
+                if tags.iter().any(|tag| Hidden(hidden).has(tag)) {
+                    self.paths.insert(path.clone());
+                }
+            }
         }
 
+        // Could records with this version's id be masked if a mirror had copied them from a source cluster?
         let label = format!("Version {} of '{}'", version.number, version.subject);
         for cluster in side.state.comparisons.keys() {
             let side =
@@ -226,19 +240,19 @@ impl Report {
             }
         }
 
-        let mut flaw = |why: String| {
+        let mut add_flaw = |why: String| {
             self.flaws.insert((version.subject.to_string(), format!("{label}: {why}.")))
         };
         let listing = match family.list(side.state, version) {
             Ok(listing) => listing,
             Err(Unusable::Never(why) | Unusable::NotYet(why)) => {
-                flaw(why);
+                add_flaw(why);
                 return Ok(());
             }
         };
         let previous = self.previous.as_ref();
         for why in find_flaws(scope, side, &family, version, &listing, previous)? {
-            flaw(why);
+            add_flaw(why);
         }
 
         self.is_used |= !listing.tagged.is_empty();
@@ -253,7 +267,8 @@ impl Report {
             "ambiguous": listing.ambiguous,
             "emptied": listing.emptied,
         }));
-        // A version that was taken back must not hide a field's move from the check of the next one.
+        // The next version is compared with the last one that is not deleted. Otherwise registering and
+        // deleting a version would get the renaming of a masked field past the check.
         if !version.is_deleted || self.previous.is_none() {
             self.previous = Some(listing);
         }
@@ -284,13 +299,14 @@ fn find_flaws(
         reasons.extend(flaws::revealed(previous, listing, is_latest));
     }
 
-    // Compare with the fields that the version's records lost when it was the latest.
+    // An ambiguous field of Protobuf has no tag, but is masked because another message hides its
+    // number. Check whether later versions have caused that, by listing the fields without them.
     if !listing.ambiguous.is_empty() {
         scope.spend(
             family.versions().map(|member| vltava_schemas::weight(&member.content.text)).sum(),
         )?;
-        let then = family.until(version).list(side.state, version).ok();
-        reasons.extend(then.and_then(|then| flaws::emptied(&then, listing)));
+        let without_later = family.until(version).list(side.state, version).ok();
+        reasons.extend(without_later.and_then(|earlier| flaws::emptied(&earlier, listing)));
     }
     Ok(reasons)
 }

@@ -105,7 +105,8 @@ pub struct Outcome {
     pub deleted: u64,
 }
 
-/// Answers a request. Unless it [is quick](Request::is_quick), this may take long.
+/// Answers a request, and returns the records that must be written before the answer is sent. This
+/// may parse schemas and so take long, unless the request [is quick](Request::is_quick).
 pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Request) -> Outcome {
     let sender = Sender { rights, is_cut_short: Cell::new(false) };
     let scope = Scope::for_request(state, &sender);
@@ -132,6 +133,7 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
     let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
     outcome.unwrap_or_else(|fault| {
         let answer = Answer::error(fault.code, &fault.message);
+        // A miss: something was not found, or a schema is invalid, which a missing reference can cause.
         let is_miss = matches!(fault.code, 40401..=40499 | 42201);
         Outcome { answer, records: Vec::new(), is_miss, is_cut_short, registered: 0, deleted: 0 }
     })
@@ -144,6 +146,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
     let text_answer = |text: String| Answer { status: 200, body: text.into_bytes() };
     let value = match (method, parts.as_slice()) {
         ("GET" | "POST", []) => json!({}),
+        // Schemas, by id or by guid.
         ("GET", ["schemas"]) => return listing::schemas(call).map(text_answer),
         ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
         ("GET", ["schemas", "ids", id]) => reading::by_id(call, id)?,
@@ -154,6 +157,8 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET", ["schemas", "ids", id, "versions"]) => listing::versions_of_id(call, id)?,
         ("GET", ["schemas", "guids", guid]) => reading::by_guid(call, guid)?,
         ("GET", ["schemas", "guids", guid, "ids"]) => listing::ids_of_guid(call, guid),
+
+        // Subjects and their versions.
         ("GET", ["subjects"]) => listing::subjects(call)?,
         ("POST", ["subjects", name]) => registering::look_up(call, name)?,
         ("DELETE", ["subjects", name]) => deleting::subject(call, name)?,
@@ -172,13 +177,19 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("POST", ["compatibility", "subjects", name, "versions", n @ ..]) if n.len() < 2 => {
             registering::check(call, name, n.first().copied())?
         }
+
+        // Settings and modes.
         ("GET" | "PUT" | "DELETE", [kind @ ("config" | "mode"), name @ ..]) if name.len() < 2 => {
             configuring::route(call, kind, name.first().copied().unwrap_or_default())?
         }
+
+        // Vltava's own routes: for the schema sync of mirrors, and for masked fields.
         ("GET", ["copies"]) => copying::list(call),
         ("PUT", ["copies"]) => copying::store(call)?,
         ("GET" | "PUT" | "DELETE", ["copies", cluster]) => copying::comparison(call, cluster)?,
         ("GET", ["masks", topic]) => masking::list(call, topic)?,
+
+        // Contexts, and facts about this registry.
         ("GET", ["contexts"]) => listing::contexts(call)?,
         ("DELETE", ["contexts", name]) => return deleting::context(call, name),
         ("GET", ["v1", "metadata", "id"]) => {
@@ -191,6 +202,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET", ["v1", "metadata", "version"]) => {
             json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "vltava"})
         }
+
         (_, parts) if is_route(parts) => {
             return Err(Fault::new(405, "HTTP 405 Method Not Allowed"));
         }
@@ -356,6 +368,7 @@ impl Call<'_> {
     /// `version` and `id` it includes. The query may ask for another form of the text or the
     /// references.
     fn show(&self, version: &Version, naming: &[&str]) -> Result<Object, Fault> {
+        // Older clients refuse fields that they do not know, such as `guid` and `ts`.
         let is_modern = self.request.takes_new_fields;
         let mut object = Object::new();
         let names = [

@@ -66,8 +66,9 @@ fn strict(call: &Call<'_>, settings: &Settings) -> ParseOptions {
     ParseOptions { strictness, is_new: true, ..lenient(call, settings) }
 }
 
-/// Merges a schema's metadata and rules: first the defaults, then its own (or else the latest version's), then the
-/// overrides.
+/// Gives `content` the metadata and the rules that a registration stores. Each is merged from three
+/// layers, of which the later win: the subject's defaults, what was sent (or else what the `latest`
+/// version has), and the subject's overrides.
 fn merge_contract(
     content: &mut Content,
     settings: &Settings,
@@ -159,6 +160,7 @@ pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result
     let earlier: Vec<_> = match number.map(version_number).transpose()? {
         None => state.live(&subject).collect(),
         Some(number) => match state.version(&subject, number, false) {
+            // A subject without versions has no latest one, and any schema is compatible with it.
             None if number != LATEST => return Err(Fault::no_version(number)),
             version => version.into_iter().collect(),
         },
@@ -192,6 +194,7 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         rules.check()?;
     }
 
+    // A request for the version `latest` can match only the newest version.
     let newest =
         state.live(&subject).rev().take(if sent.number == LATEST { 1 } else { usize::MAX });
     let candidates: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
@@ -215,9 +218,11 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         return show(call, version);
     }
 
+    // The schema is new. An import is stored as it was sent, without a check of compatibility.
     let mode = check_mode(call, &subject, &sent)?;
     let number = choose_number(call, &subject, &sent, mode)?;
     if !mode.imports() {
+        // A client that asks for a version number finds that number in the metadata.
         if sent.number != 0 || draft.content.property(VERSION_PROPERTY).is_some() {
             let properties = &mut draft.content.metadata.get_or_insert_default().properties;
             properties.insert(VERSION_PROPERTY.to_owned(), number.to_string());
@@ -340,7 +345,8 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
     id.ok_or_else(|| Fault::not_permitted(format!("The context {context} has used up its ids")))
 }
 
-/// Makes the records of a new version. It replaces the softly deleted ones of its subject that have its id.
+/// Adds the records that store a new version to `call`. They also erase the subject's earlier,
+/// soft-deleted versions with the same id, which the new one replaces.
 fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
     let state = call.state;
     let subject = &version.subject;
@@ -356,12 +362,16 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
                 old.number, old.id
             )));
         }
+        // Overwriting a version removes its tags, and so may reveal masked fields.
         call.need_unmask(subject)?;
         deleting::keep_highest_id(call, context);
     }
-    // The same id may come with other references, and the tags of these count too.
-    let is_other = |old: &Version| old.id == version.id && old.content != version.content;
-    if state.versions(subject).iter().any(|old| is_other(old)) {
+    // The same id may come with other references, whose tags would then mask the old records.
+    let changes_meaning = state
+        .versions(subject)
+        .iter()
+        .any(|old| old.id == version.id && old.content != version.content);
+    if changes_meaning {
         call.need_unmask(subject)?;
     }
 
