@@ -148,6 +148,8 @@ async fn check_feature(
 /// Waits until the expected number of brokers is up, and checks the administrative features.
 async fn administer(expected: &Expected) -> Result<(), Exception> {
     let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "adminclient-1")?;
+
+    // Wait for the brokers, and take the first one for the check of DescribeConfigs.
     let node = loop {
         let nodes = cluster.node_ids().await?;
         if nodes.len() > expected.nodes {
@@ -246,6 +248,7 @@ async fn consume(
         return Err(Exception::plain(format!("Expected at least one partition for topic {topic}")));
     }
 
+    // Look the offsets up by time, and then those of the start and the end. Only errors matter.
     let all_at = |time: Millis| {
         topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect_map()
     };

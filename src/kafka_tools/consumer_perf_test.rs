@@ -93,6 +93,7 @@ fn settings(given: &Given) -> Result<Settings, Exception> {
         None => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
 
+    // Without `--group` the group gets a random name. If no random bytes are available, zeros do.
     let mut random = [0; 4];
     let _ = getrandom::fill(&mut random);
     let generated = || format!("perf-consumer-{}", u32::from_le_bytes(random) % 100_000);
@@ -152,6 +153,7 @@ async fn consume(options: Options) -> Result<(), Exception> {
     let mut progress = Progress::new("records", options.records);
 
     while total.records < options.records && last_record.elapsed() <= options.timeout {
+        // Wait until the timeout, but wake up for the next progress line.
         let end = last_record + options.timeout;
         let chunk = consumer.poll(Some(end.min(last_line + options.interval))).await?;
         while let Some(event) = consumer.event() {

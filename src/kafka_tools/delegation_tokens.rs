@@ -47,6 +47,8 @@ fn execute(args: &[String]) -> Result<(), Stop> {
 /// Checks that each action has the options that it needs, and none of those that it excludes.
 fn check(given: &Given) -> Result<(), Stop> {
     given.require(&["bootstrap-server", "command-config"])?;
+
+    // Each row has an action, the options that it needs, and those that it excludes.
     for (action, needs, excludes) in [
         (
             "create",
@@ -127,6 +129,8 @@ async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     ClientError::check(answer.error_code, None).map_err(Exception::from)?;
 
     say(&format!("Created delegation token with tokenId : {}\n", answer.token_id));
+
+    // Print it in the same form as `--describe` does.
     let token = DescribedDelegationToken {
         principal_type: answer.principal_type,
         principal_name: answer.principal_name,
@@ -242,6 +246,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
         principal_name,
         ..Default::default()
     };
+    // Null asks for all tokens that the user may see, and an empty list for none.
     let owners = (!owners.is_empty()).then(|| owners.into_iter().map(owner).collect());
     let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
     let answer = cluster.ask(&request).await?;

@@ -95,6 +95,7 @@ fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
 type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
 
 /// Sends DeleteRecords to the partitions' leaders, and retries transient errors until the deadline.
+/// Returns each partition's new low watermark, or its error.
 async fn delete(cluster: &mut Cluster, mut pending: BTreeMap<TopicPartition, Offset>) -> Marks {
     let mut marks = Marks::new();
     let mut pause = Pause::until(cluster.deadline());
@@ -129,6 +130,7 @@ async fn send_round(
     cluster: &mut Cluster,
     pending: &BTreeMap<TopicPartition, Offset>,
 ) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
+    // Without metadata all partitions fail with a timeout, which is retriable.
     if let Err(error) = topics::refresh(cluster, pending.keys()).await {
         let why = error.to_string();
         return pending

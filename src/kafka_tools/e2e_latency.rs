@@ -109,6 +109,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
     let acks = options.given.value("producer-acks")?.unwrap_or("all").to_owned();
     create_if_missing(&bootstrap, &topic, &options.properties).await?;
 
+    // The consumer reads all partitions from their ends, without a group.
     let mut properties = options.properties.clone();
     properties.push(("bootstrap.servers".to_owned(), bootstrap));
     properties.push(("acks".to_owned(), acks));
@@ -119,6 +120,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
     // The first poll finds the end offsets of the partitions.
     consumer.poll(Some(Instant::now() + Duration::from_millis(1))).await?;
 
+    // The producer sends each record at once.
     let mut settings = ProducerSettings::new(&properties)?;
     settings.writing.send_now = true;
     settings.writing.linger = Duration::ZERO;
@@ -126,6 +128,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
 
     let mut latencies = Vec::with_capacity(usize::try_from(options.records).unwrap_or(0));
     let mut total = Duration::ZERO;
+    // All records are alike. A negative size of the headers' values makes them null.
     let letters = vec![b'x'; options.size.max(options.key_size).max(options.header_key_size)];
     let part = |size: usize| letters.get(..size).unwrap_or_default();
     let header_value = vec![b'h'; usize::try_from(options.header_size).unwrap_or(0)];

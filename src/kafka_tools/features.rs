@@ -112,6 +112,7 @@ async fn describe(
 
     let answer = match node {
         Some(id) => {
+            // For an unknown node, fail at once with the error that Kafka's tool gives after its timeout.
             let nodes = cluster.describe(parsed.has("bootstrap-controller"), true).await?.brokers;
             if !nodes.iter().any(|node| node.broker_id == id) {
                 let why = "Timed out waiting for a node assignment. Call: describeFeatures";
@@ -127,23 +128,18 @@ async fn describe(
     Ok(())
 }
 
+/// Formats a level of the feature `name`. The levels of `metadata.version` have names.
+fn format_level(name: &str, level: i16) -> String {
+    if name != METADATA_VERSION {
+        return level.to_string();
+    }
+    let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
+        .find(|version| version.level() == level);
+    version.map_or(format!("UNKNOWN [{level}]"), |version| version.name().to_owned())
+}
+
 /// The output of `describe`: a line for each supported feature, sorted by name.
 fn table(answer: &ApiVersionsResponse) -> String {
-    let format_level = |name: &str, level: i16| match name {
-        METADATA_VERSION => {
-            let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
-                .find(|version| version.level() == level);
-            version.map_or(format!("UNKNOWN [{level}]"), |version| version.name().to_owned())
-        }
-        _ => level.to_string(),
-    };
-    let finalized = |name: &str| {
-        answer
-            .finalized_features
-            .iter()
-            .find(|feature| feature.name == name)
-            .map_or(0, |feature| feature.max_version_level)
-    };
     let epoch = match answer.finalized_features_epoch {
         -1 => "-".to_owned(),
         epoch => epoch.to_string(),
@@ -151,19 +147,21 @@ fn table(answer: &ApiVersionsResponse) -> String {
 
     let mut supported: Vec<_> = answer.supported_features.iter().collect();
     supported.sort_by_key(|feature| feature.name.as_str());
-    let line = |name: &str, min, max| {
-        let min = format_level(name, min);
-        let max = format_level(name, max);
-        let level = format_level(name, finalized(name));
-        format!(
+    let mut text = String::new();
+    for feature in supported {
+        let name = feature.name.as_str();
+        let finalized = answer.finalized_features.iter().find(|finalized| finalized.name == name);
+        let min = format_level(name, feature.min_version);
+        let max = format_level(name, feature.max_version);
+        // A feature that is not finalized has the level 0.
+        let level =
+            format_level(name, finalized.map_or(0, |finalized| finalized.max_version_level));
+        text.push_str(&format!(
             "Feature: {name:<41} SupportedMinVersion: {min:<16} SupportedMaxVersion: {max:<16} \
              FinalizedVersionLevel: {level:<16} Epoch: {epoch}\n"
-        )
-    };
-    supported
-        .iter()
-        .map(|feature| line(&feature.name, feature.min_version, feature.max_version))
-        .collect()
+        ));
+    }
+    text
 }
 
 /// Runs `upgrade`, `downgrade` or `disable`, and prints the outcome for each feature.
@@ -189,6 +187,7 @@ async fn change(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception>
     };
     let answer = cluster.ask(&request).await?;
 
+    // A feature fails with its own error, or else with that of the whole request.
     let overall = ClientError::check(answer.error_code, answer.error_message);
     let mut failures = BTreeMap::new();
     for name in levels.keys() {
@@ -201,7 +200,9 @@ async fn change(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception>
             .err()
             .map(|error| error.to_string())
             .or_else(|| overall.as_ref().err().map(ToString::to_string));
-        failures.extend(error.map(|error| (name.clone(), error)));
+        if let Some(error) = error {
+            failures.insert(name.clone(), error);
+        }
     }
     report(parsed.command, &levels, &failures, validate_only)
 }

@@ -137,6 +137,7 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
 
+    // Select the partitions. The first rule that matches is enough.
     let exclude_internal = options.given.has("exclude-internal-topics");
     let mut times = BTreeMap::new();
     for topic in answer.topics {
@@ -159,7 +160,8 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
     }
 
     let mut lines = String::new();
-    for (topic_partition, offset) in list_offsets(cluster, &times, 0).await? {
+    let read_uncommitted = 0;
+    for (topic_partition, offset) in list_offsets(cluster, &times, read_uncommitted).await? {
         match offset {
             Ok(offset) if offset >= 0 => {
                 lines.push_str(&format!(

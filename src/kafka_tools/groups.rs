@@ -58,6 +58,7 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let mut groups = every_group(cluster).await?;
     groups.retain(|group| {
         let has_type = |kind: &str| group.group_type.eq_ignore_ascii_case(kind);
+        // A classic group is a consumer group unless its protocol is another, such as `connect`.
         let is_consumer_group = has_type("consumer")
             || (has_type("classic") && ["", "consumer"].contains(&group.protocol_type.as_str()));
         (!given.has("consumer") || is_consumer_group)

@@ -97,8 +97,15 @@ fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
     Ok(listed.into_iter().collect())
 }
 
-/// Elects leaders for `partitions`, or with `None` for all, and prints the outcomes. A partition
-/// that has the right leader already is no failure.
+/// Lists `partitions` in the order in which Kafka's tool prints them: that of Java's `HashMap`.
+fn format_partitions(partitions: &mut [TopicPartition]) -> String {
+    sort_as_hash_map(partitions);
+    partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// Elects leaders for `partitions`, or with `None` for all, and prints the outcomes. `kind` is the
+/// type of election, after its name for the output. A partition that has the right leader already is
+/// no failure.
 async fn elect(
     cluster: &mut Cluster,
     kind: Option<(&str, Election)>,
@@ -129,18 +136,17 @@ async fn elect(
         }
     }
 
-    let list = |partitions: &mut Vec<TopicPartition>| {
-        sort_as_hash_map(partitions);
-        partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-    };
     if !elected.is_empty() {
         say(&format!(
             "Successfully completed leader election ({name}) for partitions {}\n",
-            list(&mut elected)
+            format_partitions(&mut elected)
         ));
     }
     if !not_needed.is_empty() {
-        say(&format!("Valid replica already elected for partitions {}\n", list(&mut not_needed)));
+        say(&format!(
+            "Valid replica already elected for partitions {}\n",
+            format_partitions(&mut not_needed)
+        ));
     }
 
     if failures.is_empty() {

@@ -77,6 +77,7 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
         _ => {}
     }
 
+    // The response has a single partition: that of the metadata log.
     let mut answer = cluster.call(&quorum::request()).await?;
     let partition =
         answer.topics.first_mut().and_then(|topic| topic.partitions.pop()).unwrap_or_default();
@@ -155,6 +156,7 @@ fn replication(partition: &PartitionDataResponse, now: Option<Millis>) -> String
     let is_leader = |replica: &&ReplicaState| replica.replica_id == partition.leader_id;
     let voters = || partition.current_voters.iter();
     let leader_end = voters().find(is_leader).map_or(0, |leader| leader.log_end_offset);
+    // The time -1 means never.
     let time = |time: Millis| match (now, time) {
         (_, -1) | (None, _) => time.to_string(),
         (Some(now), time) => format!("{} ms ago", now - time),
@@ -196,6 +198,7 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
     let directory = directory(parsed.value("controller-directory-id").unwrap_or_default())?;
     let name = format!("KRaft controller {id} with directory id {directory}");
     if parsed.has("dry-run") {
+        // The closure gives the reason for which the real command would be refused.
         warn_of_refusal(cluster, |voters| {
             let is_voter = voters
                 .iter()
@@ -270,7 +273,8 @@ fn directory(text: &str) -> Result<Uuid, Exception> {
     })
 }
 
-/// Adds the controller that `properties` configure.
+/// Adds the controller that `properties` configure to the voters. A dry run only prints what would be
+/// added, and warns if the quorum would refuse it.
 async fn add(
     cluster: &mut Cluster,
     properties: &Properties,
@@ -353,30 +357,36 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
     meta.directory_id.ok_or_else(|| Exception::plain(format!("No directory id found in {path}")))
 }
 
-/// The addresses of the controller's listeners: the advertised ones, or else those that they bind to.
+/// Returns the address of each listener in `controller.listener.names`: the advertised one, or else the
+/// one that it binds to.
 fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Exception> {
     let Some(names) = property(properties, "controller.listener.names") else {
         return Err(Exception::plain(format!(
             "controller.listener.names was not found. {CONFIG_HINT}"
         )));
     };
-    let find = |key: &str, name: &str| {
-        let mut listed = list_items(property(properties, key)?).filter_map(Address::of_listener);
-        let Address { host, port, .. } =
-            listed.find(|address| address.protocol.eq_ignore_ascii_case(name))?;
-        let host = if host.is_empty() { host_name() } else { host };
-        let name = name.to_owned();
-        let host = host.to_owned();
-        Some(Listener { name, host, port, ..Default::default() })
-    };
-    let endpoint = |name: &str| {
-        find("advertised.listeners", name).or_else(|| find("listeners", name)).ok_or_else(|| {
-            Exception::plain(format!(
+
+    let mut listeners = Vec::new();
+    for name in java::split(names, ',').into_iter().map(str::trim) {
+        let listener = find_listener(properties, "advertised.listeners", name)
+            .or_else(|| find_listener(properties, "listeners", name));
+        let Some(listener) = listener else {
+            return Err(Exception::plain(format!(
                 "Cannot find information about controller listener name: {name}"
-            ))
-        })
-    };
-    java::split(names, ',').into_iter().map(|name| endpoint(name.trim())).collect()
+            )));
+        };
+        listeners.push(listener);
+    }
+    Ok(listeners)
+}
+
+/// Finds the listener `name` in the property `key`. An empty host stands for this machine's name.
+fn find_listener(properties: &Properties, key: &str, name: &str) -> Option<Listener> {
+    let mut listed = list_items(property(properties, key)?).filter_map(Address::of_listener);
+    let Address { host, port, .. } =
+        listed.find(|address| address.protocol.eq_ignore_ascii_case(name))?;
+    let host = if host.is_empty() { host_name() } else { host };
+    Some(Listener { name: name.to_owned(), host: host.to_owned(), port, ..Default::default() })
 }
 
 #[cfg(test)]

@@ -162,6 +162,7 @@ async fn consume_one(
     let mut last_line = Clock::System.now();
     while total.get() < options.records && last_record.elapsed() <= options.timeout {
         let batches = consumer.poll(Some(Instant::now() + POLL)).await?;
+        // Discard the outcomes of acknowledgements, so that their queue does not grow.
         while consumer.outcome().is_some() {}
         if !batches.is_empty() {
             last_record = Instant::now();

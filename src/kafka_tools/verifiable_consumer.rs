@@ -84,6 +84,7 @@ fn consumer_settings(
     }
 
     let value = |name: &str| parsed.value(name).map(str::to_owned);
+    // The new protocol assigns on the broker, and the classic one in the client.
     let assignor = match protocol.as_str() {
         "CONSUMER" => ("group.remote.assignor", value("group-remote-assignor")),
         _ => ("partition.assignment.strategy", value("assignment-strategy")),

@@ -46,8 +46,8 @@ struct Options {
     producer: Settings,
 }
 
-/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
-/// throw.
+/// Reads and checks the options. The outer error is an invalid command line. The inner one is an
+/// exception that Kafka's tool would throw, such as for a bad property, and is reported differently.
 fn read_options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let int = |name| TOOL.number::<i32>(parsed, name);
     let long = |name| TOOL.number::<i64>(parsed, name);
@@ -65,6 +65,7 @@ fn read_options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     Ok(producer_properties(parsed, acks).and_then(|properties| {
         Ok(Options {
             topic: parsed.value("topic").unwrap_or_default().to_owned(),
+            // A negative number means no limit.
             max: u64::try_from(max).unwrap_or(u64::MAX),
             throughput: i64::from(throughput),
             create_time,
@@ -135,6 +136,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
         };
         let number = i64::try_from(sent).unwrap_or(i64::MAX);
         let key = options.repeating_keys.map(|keys| (number % keys).to_string());
+        // With `--message-create-time`, the timestamps start at that time and advance with the clock.
         let elapsed = i64::try_from(start.elapsed().as_millis()).unwrap_or(0);
         let timestamp =
             options.create_time.map_or_else(|| Clock::System.now(), |time| time + elapsed);

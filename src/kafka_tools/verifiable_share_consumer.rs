@@ -55,8 +55,8 @@ struct Options {
     reset: Option<String>,
 }
 
-/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
-/// throw.
+/// Reads and checks the options. The outer error is an invalid command line. The inner one is an
+/// exception that Kafka's tool would throw, such as for a bad property, and is reported differently.
 fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
     let (mode, pattern) = match read_acknowledgement_options(parsed) {
@@ -129,6 +129,7 @@ fn read_acknowledgement_options(
 /// Consumes until enough records are acknowledged or the tool is interrupted. Returns the exit code.
 async fn consume(settings: Settings, options: Options) -> i32 {
     print_event("startup_complete", &json!({}));
+    // The reset strategy of a share group is a setting of the group, not of the consumer.
     if let Some(reset) = &options.reset {
         match set_reset(&settings.group, reset, &options).await {
             Ok(()) => {
@@ -320,6 +321,7 @@ fn describe_outcome(outcome: &Outcome, with_types: bool) -> (u64, Value) {
             *counts.entry(range.kind.name()).or_default() += range.last - range.first + 1;
         }
         let mut counts: Vec<_> = counts.into_iter().collect();
+        // Kafka's tool prints them in the order of a `HashMap` with the initial capacity 16.
         sort_by_text(&mut counts, 16, |(name, _)| name);
         let counts = counts.into_iter().map(|(name, count)| (name.to_owned(), json!(count)));
         fields["ackTypeCounts"] = Value::Object(counts.collect());

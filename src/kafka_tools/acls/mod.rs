@@ -122,6 +122,7 @@ async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(),
                 "No ACL of `{resource}` matches, so none was removed."
             ));
         }
+        // Collect what was removed, for the summary at the end.
         for (resource, entries) in matching.into_iter().flatten() {
             removed.push(format!("{} of `{resource}`", counted(entries.len(), "ACL")));
         }
@@ -147,6 +148,7 @@ fn confirm(question: &str) -> Result<bool, Stop> {
 async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
     let filters = plan::resources(&options.given)?;
     let principals = plan::principals(&options.given, "principal")?;
+    // Without a resource on the command line, one filter matches all entries.
     let match_all = filters.is_empty().then(acls::any);
     let entries = describe(cluster, filters.iter().map(Resource::filter).chain(match_all)).await?;
 

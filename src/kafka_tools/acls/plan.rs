@@ -140,6 +140,7 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
         plan.entry(cluster_resource()).or_default().extend(cluster);
     }
 
+    // Otherwise `--operation` names the operations, and the default is all of them.
     if !producer && !consumer {
         let named = given.values("operation");
         let named: Vec<&str> = if named.is_empty() { vec!["All"] } else { named };
@@ -151,7 +152,8 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     Ok(plan)
 }
 
-/// Returns the entries with the operations that `preset` grants on each of `resources`.
+/// Returns the entries that `--preset` stands for. A preset is a named set of operations for each type
+/// of resource. It applies to `resources`, or for some presets to everything in the cluster.
 fn plan_preset(
     given: &Given,
     preset: &Preset,
@@ -162,6 +164,7 @@ fn plan_preset(
         if resources.iter().any(|resource| resource.resource_type != ResourceType::Cluster) {
             return Err(Stop::Usage(format!("{name} is for the whole cluster: name no resource.")));
         }
+        // The name `*` stands for every resource of its type.
         resources.extend(preset.grants.iter().map(|&(resource_type, _)| match resource_type {
             ResourceType::Cluster => cluster_resource(),
             _ => Resource { resource_type, name: WILDCARD.to_owned(), ..cluster_resource() },
@@ -293,7 +296,7 @@ fn cluster_resource() -> Resource {
     }
 }
 
-/// The resources given by the options.
+/// Returns the resources that `--topic`, `--group`, `--cluster` and the like name.
 pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> {
     let pattern_type = pattern_type(given)?;
     let mut resources = BTreeSet::new();
@@ -316,6 +319,7 @@ pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> 
         resources.insert(Resource { resource_type: ResourceType::Topic, name, pattern_type });
     }
 
+    // `--idempotent` grants an operation on the cluster, which is always a literal resource.
     if pattern_type == PatternType::Literal && (given.has("cluster") || given.has("idempotent")) {
         resources.insert(cluster_resource());
     }

@@ -30,6 +30,7 @@ impl Settings {
         let acks = match config.acks() {
             Some("0") => 0,
             Some("1") => 1,
+            // `all` and `-1`.
             _ => -1,
         };
         let retries = u64::try_from(config.retries()).unwrap_or(0);

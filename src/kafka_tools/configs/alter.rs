@@ -24,15 +24,13 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     if let Some(text) = given.value("add-config")? {
         added.extend(parse(text)?);
     }
-    let added = added
-        .into_iter()
-        .map(|(name, value)| {
-            let value = vltava_tools::amounts::of_setting(&name, value);
-            (name, value)
-        })
-        .collect();
+    // Convert amounts with a unit, such as `7d`, to the plain numbers that the settings take.
+    for (name, value) in &mut added {
+        *value = vltava_tools::amounts::of_setting(name, std::mem::take(value));
+    }
     let added = keep_last_values(added);
     check_keys(&added)?;
+
     let deleted: Vec<_> = given
         .values("delete-config")
         .into_iter()
@@ -119,6 +117,7 @@ async fn check_loggers<'a>(
 
 /// Parses `a=b,c=[d,e]`. Brackets group a value with commas and are not part of it.
 fn parse(text: &str) -> Result<Properties, Exception> {
+    // Split at the commas outside brackets.
     let mut parts = vec![String::new()];
     let mut depth = 0_i32;
     for letter in text.chars() {
@@ -135,6 +134,7 @@ fn parse(text: &str) -> Result<Properties, Exception> {
             part.push(letter);
         }
     }
+
     // Drop trailing empty strings, like Java's `String.split`, which Kafka's tool uses.
     while parts.len() > 1 && parts.last().is_some_and(String::is_empty) {
         parts.pop();

@@ -20,6 +20,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         return users::describe(cluster, options).await;
     }
 
+    // Decide which entities to describe. Only brokers are asked which ones exist.
     let existing =
         if options.by_controller() { None } else { Some(list_entities(cluster, kind).await?) };
     let entities = match (&options.entity, existing) {

@@ -150,8 +150,8 @@ fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
     }
 
     let kinds = names.into_iter().map(parse_kind).collect::<Result<Vec<_>, _>>()?;
-    let has_quotas = |kind: &Kind| matches!(kind, Kind::Users | Kind::Clients);
-    if kinds.len() > 1 && !kinds.iter().all(has_quotas) {
+    let all_have_quotas = kinds.iter().all(|kind| matches!(kind, Kind::Users | Kind::Clients));
+    if kinds.len() > 1 && !all_have_quotas {
         return Err("Only 'users' and 'clients' entity types may be specified together".to_owned());
     }
     Ok(kinds)
@@ -211,11 +211,13 @@ fn check(options: &Options) -> Result<(), String> {
         };
     }
 
+    // The remaining checks are for `--alter`. The empty name stands for the default entity.
     match (kind, name) {
         (Kind::Users | Kind::Clients | Kind::Brokers | Kind::Ips, None) => {
             return Err("--alter needs --entity-name or --entity-default".to_owned());
         }
-        // Of the entities with settings, only brokers have a default.
+        // Of the entities with settings, only brokers have a default. Its settings have the source 3,
+        // `DYNAMIC_DEFAULT_BROKER_CONFIG`.
         (kind, None | Some(""))
             if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
         {

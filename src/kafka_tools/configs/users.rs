@@ -48,9 +48,10 @@ pub(super) async fn alter(
     alter_credentials(cluster, &user, added, deleted).await
 }
 
-/// Refuses keys that the entities cannot have, in Kafka's order.
+/// Refuses the keys in `added` and `deleted` that the entities cannot have: an IP address has only a
+/// quota of connections, a client has quotas, and a user also has SCRAM credentials. The checks come in
+/// Kafka's order, so that the same error wins.
 fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Result<(), Exception> {
-    let wrong = |why: String| Err(Exception::plain(why));
     let is_address = options.kind == Kind::Ips;
     let is_quota = |key: &str| keys::names(is_address).any(|quota| quota == key);
     let is_scram = |key: &str| Mechanism::from_name(key).is_some();
@@ -63,10 +64,10 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
         if unknown.is_empty() {
             return Ok(());
         }
-        return wrong(format!(
+        return Err(Exception::plain(format!(
             "An address takes only connection_creation_rate, not {}",
             unknown.join(", ")
-        ));
+        )));
     }
 
     // Only a user on its own can have credentials.
@@ -74,26 +75,30 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
     let (what, whose) =
         if with_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
     for (names, done) in [(&added, "added"), (&deleted, "deleted")] {
-        let is_unknown = |key: &&&str| !is_quota(key) && (with_client || !is_scram(key));
-        let unknown: Vec<&str> = names.iter().filter(is_unknown).copied().collect();
+        let unknown: Vec<&str> = names
+            .iter()
+            .copied()
+            .filter(|key| !is_quota(key) && (with_client || !is_scram(key)))
+            .collect();
         if !unknown.is_empty() {
-            return wrong(format!(
+            return Err(Exception::plain(format!(
                 "Only {what} configs can be {done} for '{whose}' using --bootstrap-server. Unexpected config names: {}",
                 unknown.join(",")
-            ));
+            )));
         }
     }
 
+    // The remaining rules are for credentials.
     if with_client || !all_keys().any(is_scram) {
         return Ok(());
     }
     if options.entities.iter().any(|(_, name)| name.as_deref() == Some("")) {
-        return wrong(
-            "A SCRAM credential belongs to one user, and cannot be a default.".to_owned(),
-        );
+        return Err(Exception::plain(
+            "A SCRAM credential belongs to one user, and cannot be a default.",
+        ));
     }
     if all_keys().any(is_quota) {
-        return wrong("Change quotas and SCRAM credentials in separate commands.".to_owned());
+        return Err(Exception::plain("Change quotas and SCRAM credentials in separate commands."));
     }
     Ok(())
 }
@@ -114,8 +119,8 @@ async fn alter_quotas(
     added: &Properties,
     deleted: &[String],
 ) -> Result<(), Exception> {
-    let current = fetch_quotas(cluster, options).await?;
-    let current = current.first().map_or(&[][..], |entry| &entry.values);
+    let entries = fetch_quotas(cluster, options).await?;
+    let current = entries.first().map_or(&[][..], |entry| &entry.values);
     // Deleting a key that is not set is an error, reported before anything changes.
     let unset: Vec<&str> = deleted
         .iter()
@@ -135,6 +140,8 @@ async fn alter_quotas(
         values.push((key.clone(), Some(value)));
     }
     values.extend(deleted.iter().map(|key| (key.clone(), None)));
+
+    // In the request, a quota without a value is removed, and an entity without a name is the default.
     let entity = options
         .entities
         .iter()

@@ -71,6 +71,7 @@ impl Deserializer {
             Self::Short => i16::from_be_bytes(sized(bytes, "ShortDeserializer")?).to_string(),
             Self::Integer => i32::from_be_bytes(sized(bytes, "IntegerDeserializer")?).to_string(),
             Self::Long => i64::from_be_bytes(sized(bytes, "LongDeserializer")?).to_string(),
+            // Kafka's messages for these two name no particular deserializer.
             Self::Float => java_float(f32::from_be_bytes(sized(bytes, "Deserializer")?)),
             Self::Double => java_double(f64::from_be_bytes(sized(bytes, "Deserializer")?)),
             Self::Boolean => match sized(bytes, "BooleanDeserializer")? {
@@ -83,6 +84,7 @@ impl Deserializer {
             },
             Self::Uuid => uuid(&String::from_utf8_lossy(bytes))?,
             Self::Bytes => escaped(bytes),
+            // Kafka prints the buffer's `toString`, which lacks the content.
             Self::ByteBuffer => {
                 format!("java.nio.HeapByteBuffer[pos=0 lim={0} cap={0}]", bytes.len())
             }
@@ -91,6 +93,7 @@ impl Deserializer {
                 return Err(Exception::plain(why));
             }
         };
+
         out.extend_from_slice(text.as_bytes());
         Ok(())
     }

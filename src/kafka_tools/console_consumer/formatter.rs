@@ -176,6 +176,7 @@ impl Formatter {
 
     /// Appends the selected parts of a record, each followed by the separator, and ends the line.
     fn print_parts(&self, message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), Exception> {
+        // Writing to a `Vec` cannot fail, so the results of `write!` are ignored.
         let start = out.len();
         let record = &message.record;
         if self.timestamp {

@@ -39,6 +39,7 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let started = options::parse(&USAGE, args).and_then(|mut options| {
+        // Kafka's tool has no ranges, so a script that uses one does not depend on Kafka's exit codes.
         if options.range.is_some() {
             vltava_tools::convention::choose_ours();
         }
@@ -52,10 +53,11 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
 
     let (count, code) = tool::run(async {
+        // A search for a key first reads only the partition to which Java's partitioner sends that key.
         let key = if options.trusts_partitioner { formatter.key() } else { None };
         match consume(&options, &formatter, key).await {
-            // The key's partition has no match, so search all partitions. Other clients choose
-            // partitions in other ways, and the topic may have had fewer partitions.
+            // No record was printed, and there was no error: that partition has no match. Search all
+            // partitions, since other clients partition differently, and the topic may have grown.
             (0, 0) if key.is_some() => consume(&options, &formatter, None).await,
             outcome => outcome,
         }
@@ -84,6 +86,8 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
 async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
+
+    // A range such as `--last 10` gives a window at whose end the tool stops. The default has no end.
     let opened = match options.range {
         Some(range) => range.open(options.consumer.clone(), key).await,
         None => Ok((Consumer::new(options.consumer.clone()), Window::default())),
@@ -223,21 +227,24 @@ fn log_and_continue(thrown: &Exception, doing: &str) -> bool {
 }
 
 /// Prints at most `max` records of a chunk while its partition stays assigned, marks them as
-/// consumed, and adds their number to `count`. `skips` skips records that cannot be deserialised.
+/// consumed, and adds their number to `count`. With `skips_errors`, records that cannot be
+/// deserialised are skipped.
 async fn print_chunk(
     consumer: &mut Consumer,
     chunk: &Chunk,
     window: &Window,
     formatter: &Formatter,
     max: u64,
-    skips: bool,
+    skips_errors: bool,
     count: &mut u64,
 ) -> Result<(), End> {
+    // Fetch the schemas that the records need.
     let part = window.part_of(chunk);
-    let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips));
+    let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips_errors));
     prepared.await.map_err(End::Record)?;
 
-    let skip = |thrown: &Exception| skips && log_and_continue(thrown, "skipping");
+    // A record counts as consumed only once it is written, so the text is written in pieces.
+    let skip = |thrown: &Exception| skips_errors && log_and_continue(thrown, "skipping");
     let (pieces, outcome) = pieces::cut(&part, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;
@@ -253,6 +260,8 @@ async fn print_chunk(
             break;
         }
     }
+
+    // An error in formatting is reported only after the records before it are printed.
     Ok(outcome?)
 }
 

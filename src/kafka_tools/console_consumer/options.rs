@@ -34,7 +34,8 @@ pub(super) struct Options {
     pub(super) trusts_partitioner: bool,
 }
 
-/// Reads a command line.
+/// Parses and checks a command line, and builds the consumer's settings from the properties and the
+/// options.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let given = usage.parse(args)?;
     given.require(&["bootstrap-server"])?;
@@ -55,6 +56,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         (None, _) => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
 
+    // A range, such as `--since` or `--exit-at-end`, starts at the beginning unless the user says otherwise.
     let named_group = group(&given, &consumer, "consumer.config")?;
     let range = Range::parse(&given, named_group.is_some())?;
     let from_beginning =
@@ -62,9 +64,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let has_no_group = named_group.is_none() && range.is_some();
 
     // The options are appended to the properties, and so override them.
-    let missing = |name: &str| property(&consumer, name).is_none();
-    let has_no_id = missing("client.id");
-    let commits_by_default = missing("enable.auto.commit");
+    let has_no_id = property(&consumer, "client.id").is_none();
+    let commits_by_default = property(&consumer, "enable.auto.commit").is_none();
     let mut set = |name: &str, value: &str| consumer.push((name.to_owned(), value.to_owned()));
     set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
     if has_no_id {
@@ -89,9 +90,12 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
     let formatting = formatting(&given, &consumer)?;
     let mut settings = Settings::new(subject, &consumer)?;
+    // A single partition, and a range without `--group`, are read without joining a group.
     if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
         settings.group = None;
     }
+
+    // A negative limit means that there is none.
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
     Ok(Options {
         consumer: settings,

@@ -89,6 +89,7 @@ pub(super) fn cut(
     let mut piece = Piece::default();
     let mut count = 0;
     let mut failed = None;
+    // The first piece has a single record.
     let mut piece_bytes = 1;
     let outcome = chunk.for_each_record(|header, record, deliveries| {
         let topic = chunk.place().topic.as_str();

@@ -57,11 +57,10 @@ impl Range {
             return Err(Stop::Usage("--follow needs --last, or a search.".to_owned()));
         }
 
-        match ["last", "since", "until"]
-            .into_iter()
-            .chain(super::search::OPTIONS)
-            .find(|name| given.has(name))
-        {
+        // These options choose their own start, so they cannot be combined with a group.
+        let mut seeking_options =
+            ["last", "since", "until"].into_iter().chain(super::search::OPTIONS);
+        match seeking_options.find(|name| given.has(name)) {
             Some(name) if has_group => {
                 return Err(Stop::Usage(format!("--{name} would move the offsets of the group.")));
             }
@@ -102,19 +101,21 @@ impl Range {
         key: Option<&str>,
     ) -> Result<(Consumer, Window), Exception> {
         let mut cluster = settings.cluster();
-        let mut places = partitions(&mut cluster, &settings).await?;
-        if let Some((key, count @ 2..)) = key.zip(u32::try_from(places.len()).ok()) {
+        let mut to_read = partitions(&mut cluster, &settings).await?;
+        // With fewer than two partitions there is nothing to choose.
+        if let Some((key, count @ 2..)) = key.zip(u32::try_from(to_read.len()).ok()) {
             let partition = vltava_client::partitioner::partition_of(key.as_bytes(), count);
-            places.retain(|place| u32::try_from(place.partition) == Ok(partition));
+            to_read.retain(|place| u32::try_from(place.partition) == Ok(partition));
             vltava_tools::complain(&format!(
                 "Searching partition {partition}, where Java's producers put this key, and the others only if it has none. \
                  --all-partitions searches all.\n"
             ));
         }
 
+        // The range ends at the offsets that the partitions have at this moment.
         let isolation = i8::from(settings.committed_only);
         let mut list_offsets =
-            async |time| offsets_at(&mut cluster, &places, time, isolation).await;
+            async |time| offsets_at(&mut cluster, &to_read, time, isolation).await;
         let firsts = list_offsets(EARLIEST).await?;
         let ends = list_offsets(LATEST).await?;
         let is_bounded = self.exits_at_end || self.until.is_some() || self.last.is_some();
@@ -130,11 +131,12 @@ impl Range {
             return Ok((Consumer::new(settings), window));
         }
 
+        // Find the offset at which each partition starts.
         let mut starts = match (self.since, &settings.subject) {
             (Some(since), _) => list_offsets(since).await?,
             (None, Subject::Partition(_, _, Start::Time(time))) => list_offsets(*time).await?,
             (None, Subject::Partition(_, _, Start::At(offset))) => {
-                places.iter().map(|place| (place.clone(), *offset)).collect_map()
+                to_read.iter().map(|place| (place.clone(), *offset)).collect_map()
             }
             (None, _) => match settings.reset {
                 Some(Reset::Latest) => ends.clone(),
@@ -146,7 +148,7 @@ impl Range {
         };
         // A group that commits nothing need not be joined.
         if let Some(group) = settings.group.take() {
-            let committed = offsets::committed(&mut cluster, &group, Some(&places)).await?;
+            let committed = offsets::committed(&mut cluster, &group, Some(&to_read)).await?;
             starts
                 .extend(committed.into_iter().map(|(place, committed)| (place, committed.offset)));
         }
@@ -156,10 +158,11 @@ impl Range {
             *start = if *start < 0 { end } else { end.min(*start) };
         }
 
-        settings.subject = Subject::Partitions(places);
+        settings.subject = Subject::Partitions(to_read);
         // Without a group nothing is committed, and the consumer notes each move of a position for the window.
         settings.auto_commit = true;
         settings.reset = Some(Reset::Earliest);
+        // `--last` reads backwards to find the newest records. A partition with none of them starts at its end.
         if let Some(count) = self.last {
             let tails = read_tails(settings.clone(), &firsts, &ends, count).await?;
             starts = ends;
@@ -185,6 +188,7 @@ async fn partitions(
         _ => return Ok(Vec::new()),
     };
 
+    // A pattern needs the metadata of all topics.
     let named = if list.is_none() { Some(std::slice::from_ref(topic)) } else { None };
     let mut places = Vec::new();
     for metadata in cluster.metadata(named, false).await?.topics {
@@ -195,6 +199,7 @@ async fn partitions(
         {
             continue;
         }
+        // A missing topic is reported below, with a suggestion.
         if metadata.partitions.is_empty()
             && metadata.error_code != ErrorCode::UnknownTopicOrPartition.code()
         {
@@ -268,33 +273,35 @@ async fn read_tails(
     let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
     let first = |place: &TopicPartition| firsts.get(place).copied().unwrap_or_default();
     // For each partition that needs more records, the offset from which it has been read.
-    let mut open = ends.clone();
+    let mut read_from = ends.clone();
     let mut step = i64::try_from(count).unwrap_or(i64::MAX);
     loop {
-        open.retain(|place, end| {
+        read_from.retain(|place, end| {
             *end > first(place) && tails.get(place).map_or(0, Tail::len) < count
         });
-        if open.is_empty() {
+        if read_from.is_empty() {
             return Ok(tails);
         }
 
-        let starts: Offsets = open
+        // Read the next stretch before what has been read, and put its records in front of the others.
+        let starts: Offsets = read_from
             .iter()
             .map(|(place, end)| (place.clone(), end.saturating_sub(step).max(first(place))))
             .collect_map();
         seek(&mut consumer, &starts).await?;
-        let window = Window { ends: Some(Ends::new(open)), ..Window::default() };
+        let window = Window { ends: Some(Ends::new(read_from)), ..Window::default() };
         for (place, mut earlier) in read_window(&mut consumer, &window, count).await? {
             let tail = tails.entry(place).or_default();
             earlier.append(tail);
             *tail = earlier;
         }
-        open = starts;
+        read_from = starts;
         step = step.saturating_mul(GROWTH);
     }
 }
 
-/// Reads all records in `window`, and returns the last `count` of each partition.
+/// Reads all records in `window`, and returns the timestamps and offsets of the last `count` records of
+/// each partition.
 async fn read_window(
     consumer: &mut Consumer,
     window: &Window,

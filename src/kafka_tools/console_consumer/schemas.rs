@@ -90,6 +90,7 @@ impl Decoding {
         skips: bool,
         is_guess: bool,
     ) -> Result<(), Exception> {
+        // Collect the distinct schema ids first, since fetching cannot wait within the callback.
         let mut ids = Vec::new();
         let mut seen = HashSet::new();
         // A damaged chunk is reported later, when it is printed.
@@ -103,10 +104,12 @@ impl Decoding {
             if max == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
 
+        // The cache is taken out of its `RefCell`, so that no borrow is held across an `await`.
         let mut readers = self.readers.take();
         readers.forget_failures();
         for (part, id) in ids {
             match readers.learn(&self.catalog, (&records.place().topic, part), id).await {
+                // 403: no permission. 404: no such schema. 422: the schema is invalid.
                 Ok(()) => {}
                 Err(Refusal { status: 403 | 404 | 422, .. }) if is_guess => {}
                 Err(Refusal { status: 404 | 422, .. }) if skips => {}

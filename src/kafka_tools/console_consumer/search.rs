@@ -36,10 +36,13 @@ impl Search {
             return Ok(None);
         }
 
+        // `--find` looks for a literal text, in any case.
         let text = given
             .value("find")?
             .map(|text| RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build())
             .transpose();
+
+        // `--field PATH=VALUE` looks into the value, which is decoded by its schema if a registry is named.
         let field = given
             .value("field")?
             .map(|text| {

@@ -67,6 +67,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         say(&format!("Option --{old} is deprecated: its new name is --{new}.\n"));
     }
 
+    // The options are appended to the properties, and so override them.
     let mut properties = tool::properties_given(
         &given,
         &["command-config", "consumer-config"],
@@ -93,6 +94,8 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         &formatting(&given, &properties)?,
         given.has("json"),
     )?;
+
+    // A negative limit means that there is none.
     let not_negative = |number: Option<i32>| number.and_then(|number| u64::try_from(number).ok());
     let options = Options {
         max_messages: not_negative(given.number("max-messages")?).unwrap_or(u64::MAX),
@@ -157,6 +160,8 @@ async fn print(
                 consumer.acknowledge(acquired, offset, kind);
             }
         }
+
+        // An error in formatting ends the tool only after the records before it are acknowledged.
         outcome?;
     }
     Ok(())

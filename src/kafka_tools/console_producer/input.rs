@@ -40,6 +40,8 @@ pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnM
             buffer.advance(1);
         }
         is_behind_cr = buffer.ends_with(b"\r");
+
+        // Pass on all complete lines. The start of an incomplete one stays in the buffer.
         if let Some(end) = buffer[start..].iter().rposition(ends_line)
             && !take(buffer.split_to(start + end + 1).freeze())
         {

@@ -127,6 +127,7 @@ impl JsonReader {
             let value = plain("value", header.value, header.value_base64)?;
             headers.push((key.ok_or("a header needs a key")?, value));
         }
+        // A broker marks a record from which it has removed fields for a reader without the right to them.
         if !self.allows_masked && headers.iter().any(|(key, _)| key == MASKED.as_bytes()) {
             let why = "the record was masked for its reader, and lacks data: --allow-masked sends it as it is";
             return Err(why.to_owned());
@@ -134,7 +135,8 @@ impl JsonReader {
 
         let timestamp = match fields.timestamp {
             _ if !self.keeps_timestamps => None,
-            // Retention would delete a record of January 1970 at once.
+            // These values are seconds of our time. As milliseconds they would lie in January 1970, and
+            // retention would delete the record at once.
             Some(time @ 1_000_000_000..10_000_000_000) => {
                 return Err(format!("the timestamp {time} is in seconds: multiply it by 1000"));
             }
@@ -237,10 +239,14 @@ impl JsonReader {
             .value
             .to_string();
 
-        let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
-        let is_equivalent =
-            || parse(&decoded).zip(parse(json.get())).is_some_and(|(a, b)| is_same_json(&a, &b));
-        if decoded == json.get() || is_equivalent() {
+        // The same value may be spelled differently, so texts that differ are compared as JSON.
+        if decoded == json.get() {
+            return Ok(());
+        }
+        if let Ok(from_bytes) = serde_json::from_str::<Value>(&decoded)
+            && let Ok(given) = serde_json::from_str::<Value>(json.get())
+            && is_same_json(&from_bytes, &given)
+        {
             return Ok(());
         }
         Err(format!(
@@ -272,9 +278,15 @@ impl JsonReader {
     /// properties describe.
     async fn writer(&mut self, part: Part, id: Option<Value>) -> Result<&Writer, String> {
         let name = part.name();
-        let number = |id: Value| id.as_i64().and_then(|id| i32::try_from(id).ok());
-        let wrong = || format!("{name}_schema_id must be a number to encode the {name}");
-        let id = id.map(|id| number(id).ok_or_else(wrong)).transpose()?;
+        let id = match id {
+            Some(id) => {
+                let number = id.as_i64().and_then(|id| i32::try_from(id).ok());
+                Some(number.ok_or_else(|| {
+                    format!("{name}_schema_id must be a number to encode the {name}")
+                })?)
+            }
+            None => None,
+        };
 
         let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
         let entry = match self.writers.entry((part, id)) {
@@ -285,13 +297,13 @@ impl JsonReader {
         let topic = self.topic.as_str();
         let properties = &self.properties;
         let format = self.format.unwrap_or(Format::Avro);
-        let wanted = schemas::SchemaProperties { format, topic, part, properties };
+        let schema_properties = schemas::SchemaProperties { format, topic, part, properties };
         let writer = match id {
-            None => wanted.writer(catalog).await.map_err(|thrown| thrown.message)?,
+            None => schema_properties.writer(catalog).await.map_err(|thrown| thrown.message)?,
             Some(id) => {
-                let naming = wanted.naming().map_err(|thrown| thrown.message)?;
+                let naming = schema_properties.naming().map_err(|thrown| thrown.message)?;
                 let choice = Choice::Id(id);
-                let message = wanted.get("schema.full.name");
+                let message = schema_properties.get("schema.full.name");
                 let writer = catalog.writer((topic, part), &naming, &choice, message).await;
                 writer.map_err(|why| format!("{name}_schema_id {id}: {why}"))?
             }

@@ -135,6 +135,7 @@ impl LineReader {
         let mut headers = Vec::new();
         for pair in pairs {
             let Some(position) = find(pair, &self.headers_key_separator) else {
+                // With `ignore.error`, a header without a separator gets a null value.
                 if self.ignore_error {
                     headers.push((pair, None));
                     continue;

@@ -73,6 +73,7 @@ fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Except
     let reader =
         tool::properties_given(given, &["reader-config"], &["reader-property", "property"])?;
 
+    // Later properties override earlier ones. The tool's defaults fill the gaps, and its options win.
     let defaults: Vec<_> =
         DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none()).collect();
     let mut set = |name: &str, value: &str| producer.push((name.to_owned(), value.to_owned()));
@@ -88,6 +89,7 @@ fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Except
         set("acks", acks);
     }
     if given.has("compression-codec") {
+        // The option's value is optional.
         let codec = given.value("compression-codec")?.filter(|name| !name.is_empty());
         set("compression.type", codec.unwrap_or("gzip"));
     }

@@ -35,6 +35,8 @@ impl Encoding {
     ) -> Result<Self, Exception> {
         let catalog = registry::catalog(properties)?;
         let wanted = |part| SchemaProperties { format, topic, part, properties };
+
+        // `key.serializer` can make the keys plain texts, or numbers of 2, 4 or 8 bytes.
         let serializer = property(properties, "key.serializer");
         let keys = match serializer.and_then(|class| class.trim().rsplit('.').next()) {
             Some("StringSerializer") => Keys::Text,
@@ -190,6 +192,7 @@ impl SchemaProperties<'_> {
             .transpose()
             .map_err(|_| self.wrong("schema.id", "must be a number"))?;
 
+        // The version -1 is the latest.
         let choice = match (id, self.described()?) {
             _ if !registers && is_true(self.properties, "use.latest.version") => {
                 Choice::Version(-1)

@@ -77,6 +77,7 @@ pub(crate) async fn delete_group_offsets(
     let answer =
         cluster.ask_coordinator(CoordinatorKind::Group, &group, &request, retriable).await?;
 
+    // Add a row for each partition of the request.
     let mut failed = false;
     if answer.error_code == 0 {
         for topic in answer.topics {

@@ -141,6 +141,7 @@ fn format_offsets(
 
     let current = |row: &Row<'_>| row.committed.map(|committed| committed.offset);
     let end = |row: &Row<'_>| ends.get(&row.place).copied();
+    // A negative epoch means that none was committed.
     let epoch = |row: &Row<'_>| {
         row.committed.map(|committed| committed.leader_epoch).filter(|epoch| *epoch >= 0)
     };

@@ -41,6 +41,7 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
         return Ok(());
     }
 
+    // `--state` and `--type` add their columns, with or without a value to filter by.
     let with_state = given.has("state");
     let with_type = given.has("type");
     if !with_state && !with_type {

@@ -40,6 +40,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     });
     match done {
         Ok(()) => 0,
+        // Errors must not be mixed into JSON, so they are reported as in any other tool.
         Err(Failure::Thrown(thrown) | Failure::Fatal(thrown)) if given.has("json") => {
             thrown.report()
         }

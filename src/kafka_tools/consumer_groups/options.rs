@@ -26,6 +26,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Giv
     let given = usage.parse_some(args)?;
     check_available(&given)?;
     let has = |action: &str| given.has(action);
+    // `--validate-regex` on its own needs no cluster.
     if has("validate-regex") && ACTIONS.iter().filter(|name| has(name)).count() == 1 {
         return Ok(("validate-regex", given));
     }

@@ -25,12 +25,15 @@ pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Off
     })
 }
 
-/// Parses the text of a file into the offsets of each group.
+/// Parses the text of a file into the offsets of each group. `groups` are those on the command line:
+/// if there is just one, the lines need not name it.
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
     // Skip lines that have only separators: spreadsheets write empty rows that way.
-    let has_values =
-        |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
-    let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
+    let lines: Vec<&str> = text
+        .split(['\n', '\r'])
+        .filter(|line| line.chars().any(|letter| letter != ',' && !letter.is_whitespace()))
+        .collect();
+
     // Detect another separator than the comma. No topic name has these characters, and a line with
     // a group always has a comma.
     if let Some(line) = lines
@@ -54,7 +57,8 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
             // everything again.
             return Err(Exception::plain(NEGATIVE));
         }
-        if split_cells(line)?.len() < 3 + usize::from(has_group) {
+        let full_length = if has_group { 4 } else { 3 };
+        if split_cells(line)?.len() < full_length {
             complain(&format!("Warning: using 0 for the missing numbers in line '{line}'\n"));
         }
         let group = group.or_else(|| groups.first().cloned()).unwrap_or_default();
@@ -76,7 +80,8 @@ fn parse_line(
     has_group: bool,
 ) -> Result<(Option<String>, TopicPartition, Offset), Exception> {
     let cells = split_cells(line)?;
-    let first = usize::from(has_group);
+    // The index of the topic's cell. The partition and the offset follow it.
+    let first = if has_group { 1 } else { 0 };
     let text = |index: usize| cells.get(index).map(|cell| cell.text.clone()).unwrap_or_default();
     let not_a_number = |Cell { text, column }: &Cell, field: &str| {
         Exception::plain(format!(
@@ -118,6 +123,7 @@ fn split_cells(line: &str) -> Result<Vec<Cell>, Exception> {
     let mut rest = Some(line);
     while let Some(cell) = rest {
         let column = line.chars().count() - cell.chars().count() + 1;
+        // A value without quotes ends at the next comma.
         let Some(mut quoted) = cell.trim_start().strip_prefix('"') else {
             let (text, behind) = match cell.split_once(',') {
                 Some((text, behind)) => (text, Some(behind)),

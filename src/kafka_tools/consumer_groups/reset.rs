@@ -34,6 +34,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
 
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for group in &groups {
+        // Only a group without members can be reset. A group that does not exist yet can be too.
         match describe_group(cluster, group).await {
             Ok(described) if !matches!(&*described.state, "Empty" | "Dead") => {
                 print_error(&format!(
@@ -60,13 +61,14 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             },
             None => {
                 let partitions = selected_partitions(cluster, given, group).await?;
-                let current = if given.has("shift-by") || given.has("to-current") {
+                // Only these two options start from the committed offsets.
+                let commits = if given.has("shift-by") || given.has("to-current") {
                     committed(cluster, group, Some(&partitions)).await?
                 } else {
                     BTreeMap::new()
                 };
                 let current =
-                    current.into_iter().map(|(place, committed)| (place, committed.offset));
+                    commits.into_iter().map(|(place, committed)| (place, committed.offset));
                 plan(cluster, given, partitions, &current.collect_map()).await?
             }
         };
@@ -80,11 +82,14 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     }
 
     let text = if given.has("export") {
-        exported(&planned, given.values("group").len() != 1)
+        let names_groups = given.values("group").len() != 1;
+        exported(&planned, names_groups)
     } else {
         table(&planned)
     };
     say(&text);
+
+    // Tell the user which groups were really changed.
     planned.retain(|_, offsets| given.has("execute") && !offsets.is_empty());
     crate::destroyed::tell(cluster, "Reset the offsets of", &Vec::from_iter(planned.into_keys()))
         .await;
@@ -115,11 +120,13 @@ pub(crate) async fn plan(
         return offsets_from_time(cluster, &partitions, time).await;
     }
     if let Some(text) = given.value("by-duration")? {
-        let wrong =
-            || format!("--by-duration takes a time such as 15m, 7d or PT15M, not '{text}'.");
         let ago = java::parse_duration(text)
             .or_else(|| vltava_protocol::text::parse_span(text))
-            .ok_or_else(|| Exception::plain(wrong()))?;
+            .ok_or_else(|| {
+                Exception::plain(format!(
+                    "--by-duration takes a time such as 15m, 7d or PT15M, not '{text}'."
+                ))
+            })?;
         return offsets_from_time(cluster, &partitions, Clock::System.now().saturating_sub(ago))
             .await;
     }

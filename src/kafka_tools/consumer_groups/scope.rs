@@ -162,27 +162,28 @@ pub(crate) async fn offsets_at(
     partitions: &[TopicPartition],
     time: Millis,
 ) -> Result<Offsets, Exception> {
-    let mut times: BTreeMap<_, _> =
+    let mut pending: BTreeMap<_, _> =
         partitions.iter().map(|partition| (partition.clone(), time)).collect_map();
     let mut offsets = Offsets::new();
     let mut pause = Pause::until(cluster.deadline());
-    while !times.is_empty() {
+    while !pending.is_empty() {
         check_topics(cluster, partitions).await?;
-        let listed = match list_offsets(cluster, &times, 0).await {
+        let read_uncommitted = 0;
+        let listed = match list_offsets(cluster, &pending, read_uncommitted).await {
             Err(error) if error.is_retriable() => BTreeMap::new(),
             listed => listed?,
         };
         for (partition, offset) in listed {
             match offset {
                 Ok(offset) => {
-                    times.remove(&partition);
+                    pending.remove(&partition);
                     offsets.insert(partition, offset);
                 }
                 Err(error) if error.is_retriable() => {}
                 Err(error) => return Err(Exception::from(error)),
             }
         }
-        if !times.is_empty() && !pause.again().await {
+        if !pending.is_empty() && !pause.again().await {
             return Err(call_timed_out(cluster));
         }
     }

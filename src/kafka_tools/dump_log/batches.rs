@@ -125,6 +125,8 @@ impl Dump<'_> {
         while let Some(bytes) = log.read(position)? {
             let batch = batch(&bytes)?;
             writeln!(self.out, "{}", describe(&batch, position)?)?;
+
+            // Vltava can encrypt the records of a batch. They are printed only if the keys were given.
             if self.options.deep_iteration || self.options.print_data_log {
                 if !is_encrypted(batch.header()) {
                     self.print_records(&batch, file, &mut last_offset)?;
@@ -140,6 +142,7 @@ impl Dump<'_> {
         }
         progress.end();
 
+        // With `--max-bytes`, the bytes that were not read are not invalid.
         if max_bytes == i32::MAX && log.size > position {
             let trailing = log.size - position;
             writeln!(self.out, "Found {trailing} invalid bytes at the end of {}", file_name(file))?;
@@ -173,8 +176,11 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Prints the records of a batch, or for a reference the place of the records in an object.
-    /// `last_offset` is the offset of the previous record, by which gaps are noticed.
+    /// Prints the records of a batch. `last_offset` is the offset of the previous record, by which gaps are
+    /// noticed.
+    ///
+    /// In a diskless topic, a batch can be a *reference*: its records lie in object storage, and the log
+    /// only says where. Then that location is printed.
     fn print_records(
         &mut self,
         batch: &Batch<'_>,
@@ -246,6 +252,7 @@ pub(super) fn optional(value: Option<i64>) -> String {
 
 /// Formats the header of the batch at `position` as Kafka's tool does.
 fn describe(batch: &Batch<'_>, position: u64) -> Result<String, Failure> {
+    // These two values are Vltava's own: the records are encrypted, or lie in object storage.
     let header = batch.header();
     let codec = if is_encrypted(header) {
         "encrypted"

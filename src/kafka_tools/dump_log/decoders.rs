@@ -95,7 +95,8 @@ fn metadata(value: Option<&[u8]>) -> Result<String, String> {
     Ok(json!({"type": name, "version": version, "data": data}).to_string())
 }
 
-/// Moves tagged fields to their position in Kafka's schema, where that is not the end.
+/// Orders the fields of `json`, a record of the type `message`, as Kafka's tool prints them. Tagged
+/// fields are decoded last, but Kafka prints them where its schema declares them.
 fn reorder_tagged_fields(message: &str, json: Value) -> Value {
     // Each field to move, and the candidates for the field before it, some of which may be absent.
     let moved: &[(&str, &[&str])] = match message {
@@ -158,6 +159,7 @@ fn coordinator(record: &Record<'_>, decode: Decode) -> Result<Printed, Failure> 
         return Err(exception(format!("{what} (message had a missing key)")));
     };
 
+    // A value begins with its version. A tombstone has no value.
     let version = record.value.map(|value| version_of(&Bytes::copy_from_slice(value))).transpose();
     let decoded = version.and_then(|version| {
         let value = record.value.map(Bytes::copy_from_slice).zip(version);

@@ -76,6 +76,8 @@ impl Dump<'_> {
             if offset == base && number > 0 {
                 return Ok(()); // The remaining entries are preallocated space, left behind by a crash.
             }
+
+            // The batch at the entry's position must end with the entry's offset.
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
             let bytes = log.read(position)?.ok_or_else(|| {
                 Failure::Exception("The index points behind the last batch.".to_owned())
@@ -140,6 +142,7 @@ impl Dump<'_> {
         offset: i64,
         previous_timestamp: i64,
     ) -> Result<(), Failure> {
+        // Skip forward to the batch that has the offset.
         while let Some(bytes) = log.read(position)? {
             let candidate = batch(&bytes)?;
             let last_offset = candidate.header().last_offset();
@@ -169,12 +172,15 @@ impl Dump<'_> {
             }
             return Ok(());
         }
+
+        // The log ends before the offset.
         complain(&mut self.complaints.missing, file, (offset, -1));
         Ok(())
     }
 
     /// Prints the aborted transactions of a segment. A missing index is an empty one.
     pub(super) fn transaction_index(&mut self, file: &Path) -> Result<(), Failure> {
+        // The offset is not needed, but a file with a wrong name must fail.
         base_offset(file)?;
         let bytes = match fs::read(file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

@@ -69,6 +69,7 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     let classes = ["value-decoder-class", "key-decoder-class"];
     Ok(Asked::Dump(Options {
         files: files_given.unwrap_or_default(),
+        // Choosing a decoder implies that keys and values are printed.
         print_data_log: has("print-data-log")
             || decoder != Decoder::Text
             || classes.iter().any(|name| has(name)),

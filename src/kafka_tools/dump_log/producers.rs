@@ -58,6 +58,7 @@ fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
         .ok_or_else(|| format!("Snapshot failed schema validation: no room for {count} producers"))
 }
 
+/// Formats one producer's entry of a snapshot as Kafka's tool does.
 fn describe(mut entry: &[u8]) -> String {
     let producer = entry.get_i64();
     let epoch = entry.get_i16();
@@ -73,6 +74,7 @@ fn describe(mut entry: &[u8]) -> String {
         "producerId: {producer} producerEpoch: {epoch} coordinatorEpoch: {coordinator_epoch} currentTxnFirstOffset: \
          {open_since} lastTimestamp: {timestamp}"
     );
+    // A producer without a last batch has the last offset -1.
     if last_offset >= 0 {
         let first_sequence = decrement_sequence(last_sequence, offset_delta);
         line += &format!(

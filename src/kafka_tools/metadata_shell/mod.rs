@@ -55,6 +55,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         }
     };
 
+    // Without a command in the arguments, commands are read from standard input.
     let mut shell = Shell { root, directory: "/".to_owned() };
     match parsed.arguments.split_first() {
         None => shell.read_commands(),
@@ -142,10 +143,12 @@ impl Shell {
             "pwd" => format!("{}\n", self.directory),
             "cd" => self.change_directory(paths.first().map_or("/", String::as_str)),
             "ls" | "cat" | "find" | "tree" => {
+                // Without an argument, all but `cat` show the current directory.
                 let here = [".".to_owned()];
-                let paths = if paths.is_empty() && name != "cat" { &here } else { paths };
-                let paths: Vec<_> = paths.iter().flat_map(|path| self.expand(path)).collect();
-                paths.iter().map(|path| self.show_path(name, path, paths.len() > 1)).collect()
+                let patterns = if paths.is_empty() && name != "cat" { &here } else { paths };
+                let expanded: Vec<_> = patterns.iter().flat_map(|path| self.expand(path)).collect();
+                let is_one_of_several = expanded.len() > 1;
+                expanded.iter().map(|path| self.show_path(name, path, is_one_of_several)).collect()
             }
             other => format!("Unknown command {other}. Type help to get a list of commands.\n"),
         }
@@ -157,6 +160,7 @@ impl Shell {
 
     /// Returns the paths that a pattern with `*`, `?` or `{a,b}` matches, or else `path` itself.
     fn expand(&self, path: &str) -> Vec<String> {
+        // Extend all paths found so far by one part at a time. A pattern may give several children.
         let mut matches = vec![String::new()];
         for (depth, part) in path.split('/').enumerate() {
             let slash = if depth == 0 { "" } else { "/" };

@@ -82,10 +82,12 @@ pub(super) fn find<'a>(root: &'a Node, path: &str) -> Option<(&'a Node, String)>
 
 /// Builds the tree that shows `image`.
 pub(super) fn build(image: &Image) -> Node {
+    // The provenance is the last record of the metadata log that the image includes.
     let provenance = image.provenance;
     let written_at = time::iso(provenance.timestamp).replace(',', ".");
     let offset = provenance.offset;
     let epoch = provenance.epoch;
+
     let parts = [
         ("acls", Node::directory([("byId", acls(image))])),
         ("clientQuotas", quotas(image)),
@@ -101,6 +103,7 @@ pub(super) fn build(image: &Image) -> Node {
         ("scram", scram(image)),
         ("topics", topics(image)),
     ];
+
     let local = [
         ("commitId", Node::file(env!("CARGO_PKG_VERSION"))),
         ("version", Node::file(KAFKA_VERSION)),

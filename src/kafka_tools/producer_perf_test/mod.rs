@@ -59,8 +59,8 @@ struct Options {
     transaction: Option<Duration>,
 }
 
-/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
-/// throw.
+/// Reads and checks the options. The outer error is an invalid command line. The inner one is an
+/// exception that Kafka's tool would throw, such as for a bad property, and is reported differently.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let long = |name| TOOL.number::<i64>(parsed, name);
     let records = long("num-records")?.unwrap_or_default();
@@ -182,6 +182,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
 
     let start = Instant::now();
     let millis = |start: Instant| u32::try_from(start.elapsed().as_millis()).unwrap_or(u32::MAX);
+    // A negative throughput means no limit.
     let pace = Pace::new((throughput >= 0.0).then_some(throughput));
     let mut stats = Stats::new(records, interval, false);
     // The statistics without the warm-up, once that is over.
@@ -189,6 +190,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
     let mut progress = Progress::new("records", records);
     let mut transaction_start: Option<Instant> = None;
     for sent in 0..records {
+        // Until the next record is due, keep the producer running and count its outcomes.
         while let Some(due) = pace.next(sent) {
             producer.poll(Some(due)).await;
             count_done(&mut producer, &mut stats, &mut steady, start);
@@ -202,12 +204,14 @@ async fn produce(options: Options) -> Result<(), Exception> {
         let timestamp = Clock::System.now();
         let record =
             Record { timestamp, key: keys.next(sent), value: Some(value), ..Record::default() };
+        // The tag comes back with the record's outcome, and gives its latency.
         let tag = Tag { sent_ms: millis(start), length, steady: steady.is_some() };
         if let Err(error) = producer.send(record, tag).await {
             Exception::from(error).report();
         }
         count_done(&mut producer, &mut stats, &mut steady, start);
 
+        // Commit the open transaction once it has lasted long enough.
         if let Some(duration) = options.transaction {
             let since = *transaction_start.get_or_insert_with(Instant::now);
             if since.elapsed() >= duration {
@@ -248,7 +252,8 @@ fn print_metrics(metrics: &BTreeMap<String, Value>) {
 }
 
 /// Adds the batches that were acknowledged to the statistics, reports those that have failed, and
-/// prints a line if one is due.
+/// prints a line if one is due. `stats` counts all records, and `steady` those after the warm-up.
+/// `start` is the moment from which send times are counted.
 fn count_done(
     producer: &mut Producer<Tag>,
     stats: &mut Stats,

@@ -93,6 +93,7 @@ async fn set_throttles(
     moves: &throttle::Moves,
     dirs: &LogDirs,
 ) -> Result<(), Exception> {
+    // A negative rate means no throttle.
     let rate = |option| -> Result<Option<i64>, Exception> {
         Ok(given.number::<i64>(option)?.filter(|rate| *rate >= 0))
     };
@@ -133,6 +134,7 @@ async fn move_replicas(
     let began = Instant::now();
     let mut pending = dirs.clone();
     loop {
+        // Try each pending move, and keep those whose replica does not exist yet.
         for ((partition, node), path) in std::mem::take(&mut pending) {
             if begin_move(cluster, &partition, node, &path).await? {
                 say(&format!(
@@ -188,11 +190,14 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
     let ongoing = reassignments::ongoing(cluster).await?;
     let active: Vec<_> =
         target.keys().filter(|partition| ongoing.contains_key(partition)).collect();
+
+    // A reassignment is cancelled by a request without target replicas.
     let targets = active.iter().map(|partition| (*partition, None)).collect();
     let refused = if active.is_empty() {
         Refused::new()
     } else {
-        reassignments::reassign(cluster, targets, true).await?
+        let allows_factor_change = true;
+        reassignments::reassign(cluster, targets, allows_factor_change).await?
     };
     if !refused.is_empty() {
         return Err(Exception::plain(format!(
@@ -214,16 +219,16 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
     } else {
         state::log_dirs(cluster, &target).await?
     };
-    let back: LogDirs = dirs
+    let moves_back: LogDirs = dirs
         .keys()
         .filter(|replica| replica_dirs.future.contains_key(*replica))
         .filter_map(|replica| Some((replica.clone(), replica_dirs.current.get(replica)?.clone())))
         .collect_map();
-    if back.is_empty() {
+    if moves_back.is_empty() {
         // Kafka's tool prints no newline here either.
         say("None of the specified partition moves are active.");
     } else {
-        move_replicas(cluster, given, &back).await?;
+        move_replicas(cluster, given, &moves_back).await?;
     }
 
     if !given.has("preserve-throttles") {

@@ -36,13 +36,13 @@ pub(super) fn write(assignment: &Assignment, dirs: &LogDirs) -> String {
 pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
     let mut assignment = Assignment::new();
     let mut dirs = LogDirs::new();
-    let mut twice = BTreeSet::new();
+    let mut repeated_partitions = BTreeSet::new();
     for (partition, replicas, dir_names) in entries(text)? {
         for (&node, dir) in replicas.iter().zip(dir_names).filter(|(_, dir)| dir != ANY) {
             dirs.insert((partition.clone(), node), dir);
         }
         if assignment.insert(partition.clone(), replicas).is_some() {
-            twice.insert(partition);
+            repeated_partitions.insert(partition);
         }
     }
 
@@ -54,8 +54,8 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
             "Partition replica list cannot be empty: {partition}"
         )));
     }
-    if !twice.is_empty() {
-        let twice = joined(twice);
+    if !repeated_partitions.is_empty() {
+        let twice = joined(repeated_partitions);
         return Err(Exception::plain(format!(
             "Partition reassignment contains duplicate topic partitions: {twice}"
         )));

@@ -27,6 +27,8 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
             fenced: false,
         })
         .collect();
+
+    // If too few brokers are usable, the error also names those that are missing.
     let absent = joined(brokers.iter().filter(|id| !usable.iter().any(|broker| broker.id == **id)));
     let proposed = spread(&current, &usable).map_err(|thrown| match absent.as_str() {
         "" => thrown,
@@ -71,6 +73,7 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
     let topics =
         by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));
     let mut proposed = Assignment::new();
+    // The fixed seed makes the plan repeatable.
     let mut random = Random::new(0);
     for (topic, partitions) in topics {
         // Place every partition with the topic's largest replication factor, then cut each to its

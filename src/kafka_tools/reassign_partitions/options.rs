@@ -120,8 +120,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     }
 
     given.require(rule.required)?;
-    let allowed = |name: &&str| rule.required.contains(name) || rule.permitted.contains(name);
-    if let Some(other) = ACTION_OPTIONS.iter().find(|name| given.has(name) && !allowed(name)) {
+    let is_foreign = |name: &&&str| !rule.required.contains(name) && !rule.permitted.contains(name);
+    if let Some(other) = ACTION_OPTIONS.iter().filter(is_foreign).find(|name| given.has(name)) {
         return stop(format!("Option \"[{other}]\" can't be used with action \"[{}]\"", rule.name));
     }
     Ok(Options { action: rule.action, given })

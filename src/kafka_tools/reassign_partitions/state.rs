@@ -87,6 +87,7 @@ pub(super) async fn log_dirs(
         };
         for dir in &answer.results {
             for (partition, replica) in log_dirs::replicas(dir) {
+                // A future replica is the copy that is being built in another directory.
                 let dirs = if replica.is_future_key {
                     &mut replica_dirs.future
                 } else {

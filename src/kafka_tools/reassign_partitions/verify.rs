@@ -5,7 +5,6 @@ use std::path::Path;
 use super::{Assignment, LogDirs, files, state, throttle};
 use vltava_client::Cluster;
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::types::NodeId;
 use vltava_tools::options::{Exception, Given};
 use vltava_tools::reassignments;
 use vltava_tools::{say, user_file};
@@ -34,7 +33,6 @@ async fn verify_partitions(cluster: &mut Cluster, target: &Assignment) -> Result
 
     let mut lines = "Status of partition reassignment:\n".to_owned();
     for (partition, wanted) in target {
-        let list = |nodes: &[NodeId]| super::joined(nodes);
         lines.push_str(&match current.get(partition) {
             _ if ongoing.contains_key(partition) => {
                 format!("Reassignment of partition {partition} is still in progress.\n")
@@ -44,8 +42,8 @@ async fn verify_partitions(cluster: &mut Cluster, target: &Assignment) -> Result
             }
             replicas => format!(
                 "There is no active reassignment of partition {partition}, but replica set is {} rather than {}.\n",
-                list(replicas.map(Vec::as_slice).unwrap_or_default()),
-                list(wanted)
+super::joined(replicas.map(Vec::as_slice).unwrap_or_default()),
+super::joined(wanted)
             ),
         });
     }
@@ -73,6 +71,7 @@ async fn verify_moves(
         let name = format!("{partition}-{node}");
         let current = replica_dirs.current.get(replica);
         let future = replica_dirs.future.get(replica);
+        // A move is over when the broker has no future replica, even if it ended in another directory.
         done &= current.is_some() && future.is_none();
 
         // The path in the file may have a slash at its end. Brokers leave that out.

@@ -68,6 +68,7 @@ pub(super) fn compare(
                 continue;
             }
 
+            // The first replica's batch is what the others must match.
             let Some((other, expected)) = first else {
                 first = Some((*node, header));
                 continue;

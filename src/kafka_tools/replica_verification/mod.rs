@@ -82,7 +82,8 @@ async fn verify(options: &Options) -> Result<i32, Exception> {
     let partitions = replicas.values().flatten();
     let times = partitions.map(|partition| (partition.clone(), options.time)).collect_map();
     let mut positions = BTreeMap::new();
-    for (partition, offset) in list_offsets(&mut cluster, &times, 0).await? {
+    let read_uncommitted = 0;
+    for (partition, offset) in list_offsets(&mut cluster, &times, read_uncommitted).await? {
         positions.insert(partition, offset?);
     }
 
@@ -99,7 +100,8 @@ async fn verify(options: &Options) -> Result<i32, Exception> {
             })
             .map_err(to_exception)?;
             let latest = copies.values().map(|copy| copy.high_watermark).max().unwrap_or(-1);
-            if latest - *position > worst.0 {
+            let (worst_lag, ..) = worst;
+            if latest - *position > worst_lag {
                 worst = (latest - *position, Some(partition.clone()), *position);
             }
         }
@@ -191,6 +193,7 @@ async fn fetch(
             }
         };
         for partition in partitions {
+            // A missing answer gives an empty copy, which holds the comparison at its position.
             let copy = fetched.remove(partition).map_or_else(Copy::default, |data| Copy {
                 high_watermark: data.high_watermark,
                 bytes: data.records.unwrap_or_default(),

@@ -68,6 +68,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         _ => {}
     }
 
+    // Without `--topic`, all partitions in which the group has a position are reset.
     let partitions = if given.has("topic") {
         existing_partitions(cluster, &given.values("topic")).await?
     } else {
@@ -85,13 +86,14 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             }
         },
         None => {
-            let current = if given.has("to-current") {
+            let positions = if given.has("to-current") {
                 positions(cluster, &group).await?
             } else {
                 BTreeMap::new()
             };
-            let current =
-                current.into_iter().filter_map(|(place, position)| Some((place, position?.start)));
+            let current = positions
+                .into_iter()
+                .filter_map(|(place, position)| Some((place, position?.start)));
             plan(cluster, given, partitions, &current.collect_map()).await?
         }
     };
@@ -102,7 +104,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     let planned =
         if planned.is_empty() { BTreeMap::new() } else { BTreeMap::from([(group, planned)]) };
     let text = if given.has("export") {
-        exported(&planned, false)
+        let names_groups = false;
+        exported(&planned, names_groups)
     } else if planned.is_empty() {
         "\n".to_owned()
     } else {
@@ -131,13 +134,13 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
     // The error for each topic, if it has one.
     let mut topics: BTreeMap<&str, Option<ClientError>> =
         given.values("topic").into_iter().map(|topic| (topic, None)).collect_map();
-    let topic = |topic: &&str| DeleteShareGroupOffsetsRequestTopic {
+    let requested = topics.keys().map(|topic| DeleteShareGroupOffsetsRequestTopic {
         topic_name: (*topic).to_owned(),
         ..Default::default()
-    };
+    });
     let request = DeleteShareGroupOffsetsRequest {
         group_id: group.to_owned(),
-        topics: topics.keys().map(topic).collect(),
+        topics: requested.collect(),
         ..Default::default()
     };
 

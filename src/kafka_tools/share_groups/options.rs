@@ -40,11 +40,13 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
             );
         }
     }
+
     if has("delete-offsets") && !(has("group") && has("topic")) {
         return usage_error(
             "Option [delete-offsets] takes the following options: [group], [topic]",
         );
     }
+
     if has("reset-offsets") {
         check_execution(&given)?;
         if !has("group") {

@@ -16,6 +16,7 @@ pub(super) async fn ensure_none(
 ) -> Result<(), Exception> {
     let id = options.id;
     let members = match describe_group(cluster, id).await {
+        // There is no consumer group of this name, but there may be a streams group.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
             return ensure_no_streams_member(cluster, options).await;
         }

@@ -62,6 +62,9 @@ fn execute(args: &[String]) -> Result<(), Stop> {
 
     // The file is often the application's own, with the settings of all its clients.
     client_config::accept(options.properties.iter().map(|(name, _)| name));
+
+    // As in Kafka, `bootstrap.servers` in the file is not used. Unless the tool must behave like
+    // Kafka's, it refuses to reset on the default cluster if the file names another.
     let servers = given.value("bootstrap-server")?.unwrap_or("localhost:9092");
     let in_file = tool::property(&options.properties, "bootstrap.servers");
     let names_other_brokers =
@@ -118,6 +121,7 @@ async fn internal_topics(
     options: &Options<'_>,
     topics: &[String],
 ) -> Result<Vec<String>, Exception> {
+    // An input or intermediate topic is never deleted, even if its name looks internal.
     let is_read = |topic| options.input.contains(&topic) || options.intermediate.contains(&topic);
     let mut internal: Vec<_> = topics
         .iter()

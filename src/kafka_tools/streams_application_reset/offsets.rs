@@ -49,6 +49,7 @@ pub(super) async fn reset(
         }
     }
 
+    // Topics that do not exist are left out. A topic in both lists counts as an input topic.
     let input = existing("input", input, topics);
     let mut intermediate = existing("intermediate", intermediate, topics);
     intermediate.retain(|topic| !input.contains(topic));

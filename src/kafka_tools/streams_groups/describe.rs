@@ -18,7 +18,8 @@ use vltava_tools::options::{Exception, Given};
 use vltava_tools::say;
 use vltava_tools::tool::joined;
 
-/// Runs `--describe` and returns the exit code.
+/// Prints the selected groups, in the view that the options ask for. The default is their offsets.
+/// Returns the exit code, which is 1 if a topology was asked for and could not be printed.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
     let verbose = given.has("verbose");
     let with_topology = given.has("topology");
@@ -38,6 +39,7 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
             continue;
         }
 
+        // Both remaining views come from the members, so a group without any prints nothing.
         if group.members.is_empty() || group.group_state == "Dead" {
             continue;
         }

@@ -71,6 +71,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     };
     let deletion = STREAMS.delete(cluster, groups, missing).await?;
 
+    // Delete the topics only of those groups that were really deleted.
     topics.retain(|(group, topics)| deletion.deleted.contains(group) && !topics.is_empty());
     let mut failed = BTreeMap::new();
     for (group, topics) in &topics {

@@ -41,6 +41,7 @@ pub(super) async fn lags(
     cluster: &mut Cluster,
     group: &DescribedGroup,
 ) -> Result<BTreeMap<TopicPartition, Lag>, Failure> {
+    // A task reads one partition number of each source topic of its subtopology.
     let mut places = BTreeSet::new();
     for task in group.members.iter().flat_map(|member| &member.assignment.active_tasks) {
         let id = &task.subtopology_id;
@@ -51,11 +52,9 @@ pub(super) async fn lags(
         };
         let repartitions = part.repartition_source_topics.iter().map(|topic| &topic.name);
         for topic in part.source_topics.iter().chain(repartitions) {
-            places.extend(
-                task.partitions
-                    .iter()
-                    .map(|partition| TopicPartition::new(topic.clone(), *partition)),
-            );
+            for partition in &task.partitions {
+                places.insert(TopicPartition::new(topic.clone(), *partition));
+            }
         }
     }
 
@@ -64,15 +63,17 @@ pub(super) async fn lags(
     let ends = end_offsets(cluster, &places).await?;
     let committed = committed(cluster, &group.group_id, Some(&places)).await?;
 
-    let lag = |place: TopicPartition| {
+    let mut lags = BTreeMap::new();
+    for place in places {
         let commit = committed.get(&place);
         let end = ends.get(&place).copied().unwrap_or(0);
         let current = commit.map(|commit| commit.offset);
+        // Without a committed offset, the lag counts from the beginning of the partition.
         let begin = current.or_else(|| begins.get(&place).copied()).unwrap_or(0);
         let epoch = commit.map(|commit| i64::from(commit.leader_epoch)).filter(|epoch| *epoch >= 0);
-        (place, Lag { current, epoch, end, lag: end.saturating_sub(begin) })
-    };
-    Ok(places.into_iter().map(lag).collect_map())
+        lags.insert(place, Lag { current, epoch, end, lag: end.saturating_sub(begin) });
+    }
+    Ok(lags)
 }
 
 /// The committed offsets of a group in the input topics of its topology.
@@ -105,6 +106,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
             Err(error) => return Err(Exception::from(error).into()),
         };
+        // A group that does not exist yet can be reset, like a dead one.
         let state = described.as_ref().map_or("Dead", |described| described.group_state.as_str());
         if !["Empty", "Dead"].contains(&state) {
             print_error(&format!(
@@ -152,6 +154,7 @@ async fn new_offsets(
             Vec::new()
         }
     } else if given.has("from-file") {
+        // The file names the partitions.
         Vec::new()
     } else {
         return Err(Failure::Usage(

@@ -26,6 +26,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
             );
         }
     }
+
     if has("delete-offsets") {
         if !(has_input && has("group")) {
             return usage_error(
@@ -40,6 +41,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
             ));
         }
     }
+
     if has("reset-offsets") {
         check_execution(&given)?;
         require_one(&given, "reset-offsets", &["all-groups", "group"])?;

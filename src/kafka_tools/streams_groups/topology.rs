@@ -59,25 +59,31 @@ fn text(topology: &TopologyDescription) -> String {
     text
 }
 
+/// Joins `names` with commas, sorted and without duplicates.
+fn sorted_list(names: &[String]) -> String {
+    let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
+    names.into_iter().collect::<Vec<_>>().join(", ")
+}
+
 /// Formats a node with its successors and its predecessors, which are looked up among `nodes`.
 fn node_text(node: &TopologyDescriptionNode, nodes: &[TopologyDescriptionNode]) -> String {
     let name = &node.name;
-    let listed = |names: &[String]| {
-        let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
-        names.into_iter().collect::<Vec<_>>().join(", ")
-    };
     let or_none = |names: String| if names.is_empty() { "none".to_owned() } else { names };
-    let next = or_none(listed(&node.successors));
-    let before = nodes.iter().filter(|other| other.successors.contains(name));
-    let before = or_none(listed(&before.map(|other| other.name.clone()).collect::<Vec<_>>()));
+    let next = or_none(sorted_list(&node.successors));
+    let predecessors = nodes.iter().filter(|other| other.successors.contains(name));
+    let predecessor_names: Vec<_> = predecessors.map(|other| other.name.clone()).collect();
+    let before = or_none(sorted_list(&predecessor_names));
 
     match node.node_type {
         SOURCE => {
-            format!("Source: {name} (topics: [{}])\n      --> {next}", listed(&node.source_topics))
+            format!(
+                "Source: {name} (topics: [{}])\n      --> {next}",
+                sorted_list(&node.source_topics)
+            )
         }
         PROCESSOR => format!(
             "Processor: {name} (stores: [{}])\n      --> {next}\n      <-- {before}",
-            listed(&node.stores)
+            sorted_list(&node.stores)
         ),
         _ => {
             let topic = node.sink_topic.as_deref().unwrap_or("null");

@@ -50,6 +50,7 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     let assignment = assignment(options)?;
     let configs = topic_configs(&given.values("config"))?;
 
+    // Kafka's warning: a dot and an underscore are the same in the names of metrics.
     if name.contains(['.', '_']) {
         say(COLLISIONS);
     }
@@ -98,6 +99,7 @@ fn parse_assignment(text: &str) -> Result<Assignment, Exception> {
                     .ok_or_else(|| Exception::not_a_number(broker))?,
             );
         }
+
         let twice = joined(duplicates(&brokers));
         if !twice.is_empty() {
             let why = format!("A partition has the same broker twice: {twice}");

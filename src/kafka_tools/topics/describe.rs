@@ -54,6 +54,7 @@ struct Partition {
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let given = &options.given;
     let limit: Option<i32> = given.number("partition-size-limit-per-response")?;
+    // As in Kafka, the id of all zeros counts as none.
     let id = given.value("topic-id")?.map(parse_id).transpose()?.filter(|id| !id.is_zero());
     let required = !given.has("if-exists");
 
@@ -69,6 +70,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         add_reassignments(cluster, &mut described).await;
     }
 
+    // The filter for unavailable partitions needs to know which brokers are alive.
     let alive: BTreeSet<NodeId> = cluster.nodes().map(|node| node.id).collect();
     if given.has("json") {
         described.sort_by(|left, right| left.name.cmp(&right.name));
@@ -90,8 +92,9 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
 
     // The messages of Java's base64 decoder, in the order of its checks.
     let letters = text.trim_end_matches('=');
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
-    if let Some(strange) = letters.chars().find(|letter| !is_letter(*letter)) {
+    let strange =
+        letters.chars().find(|letter| !letter.is_ascii_alphanumeric() && !"-_".contains(*letter));
+    if let Some(strange) = strange {
         let what = format!("Illegal base64 character {:x}", u32::from(strange));
         return Err(Exception::plain(what));
     }
@@ -174,7 +177,8 @@ async fn by_name(
     Ok(topics)
 }
 
-/// Adds the topics `names` to `topics`, following the cursor from one response to the next.
+/// Describes the topics `names` and adds them to `topics`. A response has at most `limit` partitions,
+/// and a cursor that says where the next request continues.
 async fn describe_in_pages(
     cluster: &mut Cluster,
     names: &[String],
@@ -290,8 +294,9 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
             continue;
         }
         for partition in &topic.partitions {
-            let reported = |report: &&str| topic.reports(partition, report, alive);
-            if reports.is_empty() || reports.iter().any(reported) {
+            let is_selected = reports.is_empty()
+                || reports.iter().any(|report| topic.reports(partition, report, alive));
+            if is_selected {
                 text.push_str(&partition.line(&topic.name));
             }
         }
@@ -311,6 +316,8 @@ impl Topic {
         };
         let partitions: Vec<_> =
             self.partitions.iter().filter(is_wanted).map(Partition::json).collect();
+
+        // Only the settings that differ from the default are shown.
         let overrides = self.configs.iter().filter(|(_, _, is_default)| !is_default);
         let mut configs: Map<_, _> =
             overrides.map(|(name, value, _)| (name.clone(), json!(value))).collect();

@@ -108,8 +108,9 @@ async fn matching(
     Ok(matched)
 }
 
-/// Removes from `matched` the topics that match only because a dot in a plain name stands for any
-/// character, and warns about them.
+/// Protects topics from being altered or deleted by accident. `--topic` is a regular expression, so
+/// `a.b` also matches `a-b`. This removes from `matched` the topics that match only because a dot in a
+/// plain name stands for any character, and warns about them.
 fn spare_lookalikes(
     matched: &mut Vec<MetadataResponseTopic>,
     options: &Options,
@@ -123,7 +124,8 @@ fn spare_lookalikes(
         }
     }
 
-    // If no topic has the name itself, a script for Kafka means the pattern. Nothing is deleted on that guess.
+    // One exception keeps Kafka's scripts working: if no topic has the name itself, `--alter` takes it
+    // as a pattern. `--delete` never does, since the guess could destroy data.
     let is_pattern =
         options.action == Action::Alter && convention::is_kafkas() && spared.len() == matched.len();
     if !spared.is_empty() && !is_pattern {

@@ -101,6 +101,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
         topic_level.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
 
+    // Each option excludes all actions but those that it is meant for.
     given.exclude("config", &actions_except(&["alter", "create"]))?;
     given.exclude("delete-config", &["create", "alter", "describe", "list", "delete"])?;
     given.exclude("partitions", &actions_except(&["alter", "create"]))?;
@@ -109,6 +110,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
     if given.has("create") {
         given.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
+
     for report in REPORTS {
         given.exclude(report, &["topics-with-overrides"])?;
         given.exclude(report, &actions_except(&["describe"]))?;

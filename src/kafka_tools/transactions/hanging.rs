@@ -115,9 +115,10 @@ async fn find_old_transactions(
     Ok(old)
 }
 
-/// Keeps the transactions of `open` that their coordinator does not know, or knows without that
-/// partition.
+/// Returns those of the `open` transactions, which partitions report, that are hanging: their
+/// coordinator does not know the producer, or does not count that partition in its transaction.
 async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Exception> {
+    // A partition knows only the producer id, and the coordinator is asked by transactional id.
     let ids: BTreeSet<i64> = open.iter().map(|(_, state)| state.producer_id).collect();
     let request = ListTransactionsRequest {
         producer_id_filters: ids.iter().copied().collect(),
@@ -159,6 +160,7 @@ async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Ex
     Ok(open.into_iter().filter(|transaction| !is_expected(transaction)).collect())
 }
 
+/// Prints a table of the hanging transactions, with the minutes since their last records.
 fn print(hanging: &[Open]) {
     let now = Clock::System.now();
     let row = |(partition, state): &Open| {

@@ -178,6 +178,7 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
         .await
         .map_err(|error| failed(format!("The transaction `{id}` could not be described"), error))?;
 
+    // A negative start time means that no transaction is open.
     let start_time_ms = state.transaction_start_time_ms;
     let since = (start_time_ms >= 0).then_some(start_time_ms);
     let duration = since.map(|since| Clock::System.now() - since);
@@ -237,6 +238,7 @@ pub(crate) async fn producers(
         let leader = cluster.leader(&partition.topic, partition.partition);
         // The given broker is asked even if it is a follower: it knows the producers of its own log.
         let node = match broker_id {
+            // For an unknown broker, fail at once with the error that Kafka's tool gives after its timeout.
             Some(id) if cluster.nodes().all(|node| node.id != id) => {
                 let why = "Timed out waiting for a node assignment. Call: describeProducers(api=DESCRIBE_PRODUCERS)";
                 return Err(ClientError::Timeout(why.to_owned()));
@@ -308,6 +310,7 @@ async fn marker(
     numbers: &Numbers,
 ) -> Result<WritableTxnMarker, Exception> {
     if let Some(start) = numbers.start_offset {
+        // The partition's leader knows which producer's transaction begins at that offset.
         let states = producers(cluster, partition, None).await.map_err(|error| {
             failed(format!("Failed to validate producer state for partition {partition}"), error)
         })?;

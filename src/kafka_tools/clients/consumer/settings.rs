@@ -41,7 +41,8 @@ impl Settings {
     }
 
     /// Reads and checks the settings in `properties`. Missing settings get the consumer's defaults.
-    /// A pattern in `subject` is read as an include list.
+    /// `subject` says which topics or partitions are read. A list of `--include` in it is converted to a
+    /// regular expression.
     pub(crate) fn new(subject: Subject, properties: &Properties) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Consumer, properties)?;
         let reset = reset(config.auto_offset_reset().unwrap_or_default())?;
@@ -122,6 +123,7 @@ fn check_group(
 ) -> Result<(), Exception> {
     let class = "org.apache.kafka.common.errors.";
     match group {
+        // Automatic commits are on by default, so only an explicit setting needs a group.
         None if config.is_given("enable.auto.commit") && config.enable_auto_commit() => {
             let why = "enable.auto.commit=true needs a group.id.";
             Err(Exception::new(&format!("{class}InvalidConfigurationException"), why))

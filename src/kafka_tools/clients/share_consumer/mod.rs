@@ -226,7 +226,8 @@ impl ShareConsumer {
         }
     }
 
-    /// Requests the topic's metadata if that is due. Fails only if the error is permanent.
+    /// Refreshes the topic's metadata, which `cluster` caches, if that is due. A transient error only
+    /// schedules a retry. Fails if the error is permanent.
     async fn refresh_if_due(&mut self) -> Result<(), Exception> {
         if Instant::now() < self.next_refresh {
             return Ok(());
@@ -271,29 +272,32 @@ impl ShareConsumer {
     /// Fetches from every leader without a fetch in flight, and removes the partitions from the sessions of former
     /// leaders.
     async fn start_fetches(&mut self) -> Result<(), ClientError> {
-        let mut wanted: BTreeMap<NodeId, BTreeSet<TopicIdPartition>> =
+        // The partitions to fetch from each node. A node that has a session but leads none of them gets an
+        // empty set, so that its next fetch removes them from the session.
+        let mut by_leader: BTreeMap<NodeId, BTreeSet<TopicIdPartition>> =
             self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect_map();
         for place in self.member.assigned() {
             match self.leader(place) {
                 Some(leader) => {
-                    wanted.entry(leader).or_default().insert(*place);
+                    by_leader.entry(leader).or_default().insert(*place);
                 }
                 None => {
+                    // The leader is unknown, so ask for metadata again soon.
                     self.next_refresh = self.next_refresh.min(Instant::now() + INCOMPLETE_REFRESH)
                 }
             }
         }
 
-        for (node, places) in wanted {
+        for (node, partitions) in by_leader {
             let is_idle = self.sessions.get(&node).is_none_or(Session::is_idle);
-            if self.fetching.contains_key(&node) || (places.is_empty() && is_idle) {
+            if self.fetching.contains_key(&node) || (partitions.is_empty() && is_idle) {
                 continue;
             }
-            match self.start_fetch(node, &places).await {
+            match self.start_fetch(node, &partitions).await {
                 // Skip an unreachable node, so that it does not delay records from other nodes.
                 Err(error) if is_retriable(&error) => {
                     tracing::debug!(%error, node, "cannot start a share fetch; skipping the node in this round");
-                    for place in &places {
+                    for place in &partitions {
                         self.forget_leader(place.partition);
                     }
                 }
@@ -303,12 +307,12 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Sends `node` a fetch for `places`, with the pending acknowledgements. A task in `fetches`
+    /// Sends `node` a fetch for `partitions`, with the pending acknowledgements. A task in `fetches`
     /// waits for the response.
     async fn start_fetch(
         &mut self,
         node: NodeId,
-        places: &BTreeSet<TopicIdPartition>,
+        partitions: &BTreeSet<TopicIdPartition>,
     ) -> Result<(), ClientError> {
         let connection = self
             .cluster
@@ -318,7 +322,7 @@ impl ShareConsumer {
         let version = connection.version_of::<ShareFetchRequest>()?;
 
         let session = self.sessions.entry(node).or_default();
-        let (request, sent) = session.fetch(places, &self.member.id, &self.settings);
+        let (request, sent) = session.fetch(partitions, &self.member.id, &self.settings);
         let answer = match connection.start(&request, version) {
             Ok(answer) => answer,
             Err(error) => {

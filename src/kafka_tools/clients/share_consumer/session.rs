@@ -106,31 +106,33 @@ impl Session {
         member: &str,
         settings: &Settings,
     ) -> (ShareFetchRequest, Sent) {
-        let sent = self.take();
+        let carried = self.take();
 
         // Naming a partition adds it to the session. So a partition that is named only for its
         // acknowledgements has to be forgotten in the same request.
-        let acknowledged: BTreeSet<_> = sent.keys().copied().collect();
+        let acknowledged: BTreeSet<_> = carried.keys().copied().collect();
         let named = wanted.difference(&self.partitions).chain(&acknowledged).copied().collect();
         let in_session: BTreeSet<_> = self.partitions.union(&acknowledged).copied().collect();
         let forgotten = in_session.difference(wanted).copied().collect();
         self.partitions.clone_from(wanted);
 
-        let partition = |place: &TopicIdPartition| FetchPartition {
+        let to_fetch_partition = |place: &TopicIdPartition| FetchPartition {
             partition_index: place.partition,
-            acknowledgement_batches: batches(sent.get(place), |first_offset, last_offset, kind| {
-                share_fetch::AcknowledgementBatch {
+            acknowledgement_batches: batches(
+                carried.get(place),
+                |first_offset, last_offset, kind| share_fetch::AcknowledgementBatch {
                     first_offset,
                     last_offset,
                     acknowledge_types: vec![kind],
                     ..Default::default()
-                }
-            }),
+                },
+            ),
             ..Default::default()
         };
-        let topics = group_by_topic(&named, partition).into_iter().map(|(topic_id, partitions)| {
-            FetchTopic { topic_id, partitions, ..Default::default() }
-        });
+        let topics =
+            group_by_topic(&named, to_fetch_partition).into_iter().map(|(topic_id, partitions)| {
+                FetchTopic { topic_id, partitions, ..Default::default() }
+            });
         let forgotten = group_by_topic(&forgotten, |place| place.partition).into_iter();
 
         let config = &settings.config;
@@ -154,7 +156,7 @@ impl Session {
                 .collect(),
             ..Default::default()
         };
-        (request, sent)
+        (request, carried)
     }
 
     /// Builds a request that only acknowledges, and that ends the session if `ends` is set. Returns
