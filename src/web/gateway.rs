@@ -54,6 +54,7 @@ struct Gateway {
 }
 
 impl Service for Gateway {
+    /// Authenticates a request and answers it. The response repeats the request's `X-Request-ID`.
     fn answer<'a>(
         &'a self,
         head: Head,
@@ -93,7 +94,7 @@ impl Gateway {
             return Err(Answer::error(50301, "This broker does not serve yet: ask another one"));
         }
 
-        let login = match (header, connection.certified()) {
+        let checked = match (header, connection.certified()) {
             (Some(header), _) => {
                 access.log_in(parse_authorization(header), connection.address).await
             }
@@ -106,7 +107,7 @@ impl Gateway {
             }
             (None, None) => Ok(Login::anonymous()),
         };
-        let login = login.map_err(|refusal| match refusal {
+        let login = checked.map_err(|refusal| match refusal {
             Refusal::Wrong => {
                 unauthorized("Unauthorized: the user, the password or the token is wrong")
             }
@@ -119,12 +120,14 @@ impl Gateway {
             return Ok(login);
         }
 
-        // Use the current configuration: a listener with authentication may have been added since the start.
+        // The client is anonymous, which is enough if nothing in the broker authenticates. Use the current
+        // configuration: a listener with authentication may have been added since the start.
         let config = access.spec.registry.context().config.load_full();
         if !access.has_users() && !is_secured(&config) {
             return Ok(login);
         }
 
+        // Credentials or a certificate can be valid and still map to the anonymous principal.
         let has_proof = header.is_some() || connection.certified().is_some();
         let allows_anonymous = has_proof || config.schema_registry_allow_anonymous();
         match (allows_anonymous, access.has_users()) {
@@ -145,6 +148,7 @@ impl Gateway {
             return Box::pin(self.rest.answer(head, upload, caller, Rc::new(login))).await;
         }
 
+        // A ticket is this request's part of the user's share of memory and concurrent requests.
         let registry = &self.access.spec.registry;
         let Some(mut ticket) = Ticket::take(registry.share(caller), upload.peer()).await else {
             return refuse(head, busy());
@@ -156,6 +160,7 @@ impl Gateway {
         }
 
         let answer = if catalog::serves(&head.path) {
+            // The catalog reads no body.
             upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
             ticket
                 .while_wanted(Box::pin(catalog::answer(registry, caller, head)))

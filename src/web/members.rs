@@ -54,6 +54,7 @@ pub(crate) async fn describe(
         }
     }
 
+    // The first member to name a partition takes it out of `unclaimed`.
     for member in &mut group.members {
         member.assignment.retain(|topic, partitions| {
             partitions.retain(|partition| {

@@ -3,6 +3,8 @@
 //!
 //! `api::authentication::direct` makes the check. An HTTP client sends its credentials with each request, so the
 //! results are cached.
+//!
+//! A *grant* is the result of a successful check: who the user is, and until when that holds.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -150,8 +152,9 @@ impl Login {
         Some((grant.borrow().as_ref()?.mechanism, user, password))
     }
 
-    /// Checks that the login is still valid. If its grant is out of date, the stored credentials
-    /// are checked again. After they have been refused once, the login stays invalid.
+    /// Checks that the login is still valid. If its grant is out of date, the stored credentials are
+    /// checked again. After they have been refused once, the login stays invalid. `logins` is `None` if
+    /// the listener has no users.
     pub(super) async fn renew(
         &self,
         logins: Option<&Logins>,
@@ -166,6 +169,7 @@ impl Login {
 
         let logins = logins.ok_or(Refusal::Wrong)?;
         let security = (logins.users)().ok_or(Refusal::Wrong)?;
+        // A grant of `None` marks a login that was refused before.
         if grant.borrow().as_ref().ok_or(Refusal::Wrong)?.is_current(context, &security) {
             return Ok(());
         }
@@ -173,6 +177,7 @@ impl Login {
         let renewed = match logins.grant(context, credentials, address).await {
             Ok(renewed) if renewed.principal.is_same_login(&self.principal) => renewed,
             Err(Refusal::Unavailable) => return Err(Refusal::Unavailable),
+            // The credentials are refused, or now stand for another user or other groups.
             Ok(_) | Err(Refusal::Wrong) => {
                 grant.replace(None);
                 return Err(Refusal::Wrong);
@@ -238,6 +243,8 @@ impl Logins {
             return Ok(grant);
         }
 
+        // Hashing a password is slow. So one address runs one check at a time, of which the listener allows
+        // only a few at once. The first gate keeps one user's attempts from filling the address's queue.
         let user_gate = self.gates.of(&format!("{address} {user}"), || Semaphore::new(1));
         let address_gate = self.gates.of(&address.to_string(), || Semaphore::new(1));
         let permits = match credentials {

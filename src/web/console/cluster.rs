@@ -16,7 +16,9 @@ use vltava_security::vocabulary::Operation;
 
 /// Describes the cluster: its id, its controller, its brokers and the quorum of controllers.
 pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
-    let described = cluster.describe(false, true).await?;
+    let of_controllers = false;
+    let with_fenced = true;
+    let described = cluster.describe(of_controllers, with_fenced).await?;
     let image = node.registry.context().image();
     let brokers: Vec<_> = described
         .brokers

@@ -39,8 +39,9 @@ pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault>
     let mut by_group = BTreeMap::new();
     for (coordinator, groups) in listed(cluster).await? {
         let node = cluster.node(coordinator).await?;
-        let version = node.version_up_to::<OffsetFetchRequest>(VERSIONS.1)?;
-        if version < VERSIONS.0 {
+        let (version_min, version_max) = VERSIONS;
+        let version = node.version_up_to::<OffsetFetchRequest>(version_max)?;
+        if version < version_min {
             return Err(Fault::unknown("The brokers are too old to report the lag of all groups."));
         }
 
@@ -56,6 +57,7 @@ pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault>
                 .collect();
             let request = OffsetFetchRequest { groups, ..Default::default() };
             for group in node.send(&request, version).await?.groups {
+                // Leave out the partitions with an error, and those without a committed offset.
                 let offsets = in_group(&group)
                     .filter_map(|(partition, commit)| Some((partition, commit.ok()?.offset)))
                     .filter(|(_, offset)| *offset >= 0)

@@ -45,6 +45,7 @@ pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<
     let begins = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
 
+    // Add up each topic's partitions. One unknown partition makes the sum unknown.
     let mut counts = BTreeMap::<&str, Option<Offset>>::new();
     for place in &places {
         let count = ends.get(place).zip(begins.get(place)).map(|(end, begin)| end - begin);

@@ -26,6 +26,7 @@ pub(super) struct Asked {
 /// changed since the confirmation, or if a partition has no leader.
 pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
+    // The id tells a topic from one that was deleted and created again under the same name.
     if topic.topic_id.to_string() != asked.id || topic.partitions.len() != asked.ends.len() {
         return Err(Fault::wrong("The topic has changed meanwhile. Nothing is deleted."));
     }

@@ -115,6 +115,7 @@ pub(super) async fn encode(
     let Some(text) = text else { return Ok(None) };
     let name = part.name();
 
+    // Choose the subject and its version, of which -1 is the latest.
     let (schemas, subject, version, message) = match (encoding, schemas) {
         (Encoding::Text, _) | (Encoding::Topic, None) => return Ok(Some(text.into_bytes())),
         (Encoding::Schema { .. }, None) => {
@@ -131,6 +132,7 @@ pub(super) async fn encode(
             let subject = part.subject(topic);
             match schemas.version(&subject, -1).await {
                 Err(refusal) if refusal.is_missing() => return Ok(Some(text.into_bytes())),
+                // Any other error comes up again below, where it is reported.
                 _ => (schemas, subject, -1, None),
             }
         }

@@ -73,8 +73,8 @@ impl<'a> FieldSearch<'a> {
         self.skipped.into_inner()
     }
 
-    /// Reads `stretches`, and keeps the matching records in them, rendered by `render`. The bytes
-    /// of the first reading are subtracted from `budget`.
+    /// Reads `stretches`, each a range of offsets in one partition, and keeps the matching records in
+    /// them, rendered by `render`. The bytes of the first reading are subtracted from `budget`.
     ///
     /// Returns false, and uses none of the budget, if `may_shrink` is set and the ranges have too
     /// much to decode at once. The caller must then try shorter ranges.
@@ -93,6 +93,7 @@ impl<'a> FieldSearch<'a> {
         let show = |partition, record: &Record<'_>| {
             let collect = |id, header: Option<&[u8]>, data: &[u8]| {
                 self.collect(id, (partition, record.offset), header, data);
+                // Not a match yet: that is known only after decoding.
                 false
             };
             self.wants(record, collect).then(|| render(partition, record))
@@ -120,6 +121,7 @@ impl<'a> FieldSearch<'a> {
             let is_match = matches.contains(&(partition, record.offset));
             self.wants(record, |_, _, _| is_match).then(|| render(partition, record))
         };
+        // The same bytes are read again, so they are not charged a second time.
         left = initial_budget;
         read(cluster, self.topic, &mut again, &show, &mut left).await?;
         *stretches = done.into_iter().chain(again).collect();
@@ -183,6 +185,7 @@ impl<'a> FieldSearch<'a> {
             let topic = self.topic.to_owned();
             let part = self.part;
             let searching = move |job: &Job| {
+                // `skipped` is the reason why some records could not be searched, for the page to show.
                 let mut matching = Vec::new();
                 let mut skipped = None;
                 for Encoded { place, header, data } in records {

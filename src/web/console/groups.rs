@@ -49,7 +49,9 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
     let group = &*asked.group;
     let (coordinator, listed) = members::find(cluster, group).await?;
-    let Group { state, assignor, members, .. } = members::describe(cluster, &listed, true).await?;
+    let with_partitions = true;
+    let Group { state, assignor, members, .. } =
+        members::describe(cluster, &listed, with_partitions).await?;
     let committed = committed(cluster, group, None).await?;
 
     let assigned = members.iter().flat_map(Member::partitions);

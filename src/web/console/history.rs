@@ -39,13 +39,16 @@ impl History {
     /// Adds a sample, and drops those that are too old. `has_lags` is false if the coordinators did
     /// not answer, so that `counters` lacks the groups.
     pub(super) fn add(&mut self, now_ms: Millis, counters: Counters, has_lags: bool) {
+        // A series is named by its group and its topic. Without a group it counts the topic's records, and
+        // with one it is the group's lag there.
         let records = counters.topics.into_iter().map(|(topic, sum)| ((None, topic), sum));
         let lags = counters.groups.into_iter().flat_map(|(group, lags)| {
             lags.into_iter()
                 .map(move |(topic, lag)| ((Some(group.clone()), topic), lag.map(|lag| lag.records)))
         });
 
-        // A series that the sample lacks belongs to a deleted topic or group, and is dropped.
+        // A series stores only the changes of its value. One that the sample lacks belongs to a deleted
+        // topic or group, and is dropped.
         let mut old = std::mem::take(&mut self.series);
         for (name, value) in records.chain(lags) {
             let mut changes = old.remove(&name).unwrap_or_default();
@@ -55,7 +58,8 @@ impl History {
             }
             self.series.insert(name, changes);
         }
-        // Unless the lags are merely unknown this time.
+
+        // If the lags are merely unknown this time, the series of the groups stay.
         if !has_lags {
             self.series.extend(old.into_iter().filter(|((group, _), _)| group.is_some()));
         }
@@ -93,12 +97,13 @@ impl History {
     /// series asked for. `visible` is the user's own response to `counters`: series that it lacks
     /// are left out, because the user may not see them.
     pub(super) fn points(&self, asked: &Asked, visible: &Value, now_ms: Millis) -> Value {
+        // The page asks for `lag` or for records, of everything, or after a colon of one group or topic.
         let (kind, only) = match asked.series.split_once(':') {
             Some((kind, name)) => (kind, Some(name)),
             None => (&*asked.series, None),
         };
         let is_lag = kind == "lag";
-        let parts: Vec<_> = self
+        let summed_series: Vec<_> = self
             .series
             .iter()
             .filter(|((group, topic), _)| {
@@ -111,7 +116,8 @@ impl History {
             .collect();
 
         let point = |(time_ms, has_lags): &(Millis, bool)| {
-            let mut values = parts
+            // The value of a series at that time is its last change until then.
+            let mut values = summed_series
                 .iter()
                 .filter_map(|(_, changes)| {
                     changes[..changes.partition_point(|(since, _)| since <= time_ms)].last()
@@ -122,6 +128,7 @@ impl History {
             if only.is_some() && values.peek().is_none() {
                 return None;
             }
+            // One unknown value makes the sum unknown.
             let sum = values.try_fold(0, |sum: Offset, value| Some(sum.saturating_add(value?)));
             let sum = if is_lag && !has_lags { None } else { sum };
             Some(json!([now_ms - time_ms, sum]))

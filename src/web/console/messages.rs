@@ -115,7 +115,9 @@ async fn fetch_bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, F
     Ok(bounds)
 }
 
-/// Returns the direction of the search, and the offset at which it begins in each partition.
+/// Returns the direction of the search, and the offset at which it begins in each partition. `bounds`
+/// has the first and the end offset of each partition. `asked.at` is a time or an offset, as
+/// `asked.from` says.
 async fn starting_point(
     cluster: &mut Cluster,
     asked: &Search,
@@ -141,6 +143,7 @@ async fn starting_point(
                 since.copied().filter(|offset| *offset >= 0).unwrap_or(end)
             }
             Origin::Newest => end,
+            // The page continues an earlier search from the offsets at which that stopped.
             Origin::Before | Origin::After => asked.edges.get(&partition).copied().unwrap_or(end),
         };
         edges.insert(partition, wanted.clamp(begin, end.max(begin)));
@@ -168,7 +171,7 @@ pub(super) async fn search(
     let by_field = asked.by_field(schemas)?;
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
     let bounds = fetch_bounds(cluster, &asked).await?;
-    let (direction, first) = starting_point(cluster, &asked, &bounds).await?;
+    let (direction, start_edges) = starting_point(cluster, &asked, &bounds).await?;
 
     // `span` is the number of offsets that a round reads in each partition. `edges` has the offset
     // at which each partition continues.
@@ -177,7 +180,7 @@ pub(super) async fn search(
     let span_min = if is_filtered { SEARCHED_AT_ONCE / bounds.len() as i64 } else { 1 };
     let mut span = span_min.max(per_partition as i64);
     let mut span_max = i64::MAX;
-    let mut edges = first.clone();
+    let mut edges = start_edges.clone();
     let mut records = Vec::new();
     let mut budget = BYTES_MAX;
     while records.len() < limit && budget > 0 {
@@ -196,8 +199,9 @@ pub(super) async fn search(
         let listed =
             |partition, record: &Record<'_>| render(&asked.topic, partition, record, LISTED_BYTES);
         if let Some(search) = &by_field {
-            if !search.read(cluster, &mut stretches, span > 1, &listed, &mut budget).await? {
-                // There was too much to decode at once.
+            let may_shrink = span > 1;
+            if !search.read(cluster, &mut stretches, may_shrink, &listed, &mut budget).await? {
+                // There was too much to decode at once, so repeat the round with shorter ranges.
                 span = (span / 4).max(1);
                 span_max = span;
                 continue;
@@ -213,8 +217,9 @@ pub(super) async fn search(
             records.extend(stretch.into_records());
         }
 
-        // A backward search passes only whole ranges. If none fits into the budget, it would never advance.
-        if budget == 0 && span > 1 && edges == first {
+        // A backward search advances only when it has read a whole range. If the budget ran out before
+        // any partition advanced, start again with much shorter ranges.
+        if budget == 0 && span > 1 && edges == start_edges {
             span = (span / 16).max(1);
             span_max = span;
             budget = BYTES_MAX;
@@ -224,8 +229,8 @@ pub(super) async fn search(
     }
 
     let (before, after) = match direction {
-        Direction::Back => (&edges, &first),
-        Direction::Forth => (&first, &edges),
+        Direction::Back => (&edges, &start_edges),
+        Direction::Forth => (&start_edges, &edges),
     };
     let is_over = edges.iter().all(|(partition, edge)| {
         let bounds = bounds.get(partition).copied().unwrap_or_default();

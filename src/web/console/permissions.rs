@@ -60,7 +60,8 @@ pub(super) async fn describe(
     asked: &Question,
     node: &Node,
 ) -> Result<Value, Fault> {
-    // This filter matches next to nothing: the request is for the broker's check of the permission.
+    // This request is sent only to have the broker check that the user may list ACLs. Its filter
+    // matches next to nothing.
     acls::describe(cluster, acls::Filter { host_filter: Some(String::new()), ..acls::any() })
         .await?;
     let context = node.registry.context();
@@ -68,10 +69,12 @@ pub(super) async fn describe(
         .ok_or_else(|| Fault::unknown("No ACLs decide on this broker."))?;
     let resource = asked.resource()?;
 
+    // Build the login that is asked about: the principal with the given groups, and those that a
+    // directory adds.
     let names = asked.groups.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
     let given = Principal::of(&asked.principal);
     let given = match given.as_str().strip_prefix(GROUP) {
-        // A group has its roles only as a group of a login.
+        // Roles reach a group only through a login that is in it, so a group is made its own member.
         Some(group) => given.clone().in_groups(Groups::new([group]).map_err(Fault::wrong)?),
         None => given.clone().in_groups(Groups::new(names).map_err(Fault::wrong)?),
     };
@@ -83,6 +86,8 @@ pub(super) async fn describe(
     let subject = Subject { principal: login.as_str(), host, membership: membership.as_ref() };
     let decider = SubjectAuthorizer { authorizer: &authorizer, image: &image, subject };
 
+    // Show the resource that was asked for, or else all that the principal's ACLs name. An ACL that
+    // only binds a role names no real resource.
     let patterns: BTreeSet<_> = decider
         .acls()
         .filter(|acl| acl.bound_role().is_none())
@@ -101,8 +106,9 @@ pub(super) async fn describe(
         .iter()
         .flat_map(|membership| membership.roles())
         .map(|(role, holder)| json!({"role": role, "through": holder}));
-    let hosts: BTreeSet<_> = decider.acls().map(|acl| acl.host.as_str()).collect();
-    let hosts = hosts.into_iter().filter(|host| *host != WILDCARD).take(RESOURCES_MAX);
+    let all_hosts: BTreeSet<_> = decider.acls().map(|acl| acl.host.as_str()).collect();
+    let hosts = all_hosts.into_iter().filter(|host| *host != WILDCARD).take(RESOURCES_MAX);
+    // No ACL matches this resource, so the decision shows what applies without any.
     let rule_without_acls = decider.decide(ResourceType::Any, "", Operation::All);
     Ok(json!({
         "principal": login.as_str(),
@@ -163,6 +169,7 @@ impl<'a> SubjectAuthorizer<'a> {
     /// Returns the decision for each operation on a resource. For a prefix or a wildcard, these are
     /// the decisions for matching names that have no ACLs of their own.
     fn resource(&self, kind: ResourceType, name: &str, pattern: i8) -> Value {
+        // The authorizer decides about names, so choose one that stands for the pattern.
         let example = match (kind, pattern) {
             (ResourceType::Cluster, _) if name == WILDCARD => CLUSTER_NAME.to_owned(),
             // A name with the prefix that is not the prefix itself, which may have literal ACLs.

@@ -143,6 +143,7 @@ pub(super) fn render_record(
     bytes_max: usize,
 ) -> Value {
     let mut bytes_left = SHOWN_BYTES_MAX.min(LISTED_PARTS * bytes_max);
+    // Renders the start of one part, and takes its length from what is left for the others.
     let mut piece = |bytes: Option<&[u8]>| {
         let length = bytes?.len().min(bytes_max).min(bytes_left);
         bytes_left -= length;

@@ -64,6 +64,7 @@ fn target(
 /// Computes a group's new offsets, commits them if `apply` is set, and returns the old and the new
 /// offsets. A group with members is refused. Partitions whose bounds are unknown are left out.
 pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
+    // A group that is not found has no members, and may be reset.
     if let Ok((_, group)) = members::find(cluster, &asked.group).await
         && !group.group_state.eq_ignore_ascii_case("empty")
     {
@@ -73,6 +74,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
         )?;
     }
 
+    // Choose the partitions: those of the named topic, or else all with a committed offset.
     let old = committed(cluster, &asked.group, None).await?;
     let mut places: Vec<TopicPartition> = match &asked.topic {
         Some(name) => {
@@ -83,6 +85,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
                 .collect()
         }
         None => {
+            // Looking up offsets needs the leaders of these topics.
             topics::refresh(cluster, old.keys()).await?;
             old.keys().cloned().collect()
         }

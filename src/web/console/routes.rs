@@ -25,6 +25,7 @@ pub(super) async fn answer(
     let registry =
         || user_schemas.ok_or_else(|| Fault::unknown("This cluster has no schema registry."));
     match name {
+        // The cluster.
         "cluster" => brokers::describe(cluster, node).await,
         "disks" => brokers::disks(cluster).await,
         "troubles" => brokers::problems(cluster).await,
@@ -32,6 +33,8 @@ pub(super) async fn answer(
         "healer" => brokers::healer(cluster).await,
         "events" => Ok(events::json(&events::read(cluster, &read(body)?).await?)),
         "actors" => brokers::actors(cluster, node).await,
+
+        // Topics and their settings.
         "topics" => topics::list(cluster).await,
         "topic" => topics::describe(cluster, &read(body)?).await,
         "topic-details" => details::topic_details(cluster, &read(body)?).await,
@@ -42,12 +45,16 @@ pub(super) async fn answer(
         "topic-empty" => emptying::empty(cluster, &read(body)?).await,
         "configs" => configs::describe(cluster, &read(body)?).await,
         "configs-alter" => configs::alter(cluster, read(body)?).await,
+
+        // Records.
         "messages" => messages::search(cluster, read(body)?, user_schemas).await,
         "message" => messages::whole(cluster, &read(body)?, user_schemas).await,
         "message-send" => sending::send(cluster, read(body)?, user_schemas, node.clock.now()).await,
         "message-send-again" => sending::send_again(cluster, &read(body)?, node.clock.now()).await,
         "message-schemas" => encoding::offered(cluster, read(body)?, user_schemas).await,
         "message-sample" => encoding::sample(registry()?, read(body)?).await,
+
+        // The schema registry.
         "schemas" => schemas::list(user_schemas).await,
         "subject" => schemas::subject(registry()?, read(body)?).await,
         "schema" => schemas::version(registry()?, read(body)?).await,
@@ -57,6 +64,8 @@ pub(super) async fn answer(
         "schema-register" => schema_changes::register(registry()?, read(body)?).await,
         "schema-delete" => schema_changes::delete(registry()?, read(body)?).await,
         "schema-configure" => schema_changes::configure(registry()?, read(body)?).await,
+
+        // Consumer groups, and the plots.
         "groups" => groups::list(cluster).await,
         "group" => groups::describe(cluster, &read(body)?).await,
         "group-why" => groups::explain(cluster, &read(body)?).await,
@@ -65,6 +74,8 @@ pub(super) async fn answer(
         "group-delete" => groups::delete(cluster, &read(body)?).await,
         // The user's counters decide which part of the history the user gets.
         "counters" | "history" => counters::count(cluster).await,
+
+        // Rights and users.
         "acls" => rights::acls(cluster, node).await,
         "acl-create" => rights::create_acl(cluster, &read(body)?).await,
         "acl-delete" => rights::delete_acl(cluster, &read(body)?).await,
@@ -73,15 +84,20 @@ pub(super) async fn answer(
         "users" => rights::users(cluster).await,
         "user-set" => rights::set_user(cluster, read(body)?).await,
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
+
+        // Tables, clients and transactions.
         "tables" => Ok(serde_json::json!(vltava_client::tables::list(cluster).await?)),
         "clients" => clients::list(cluster, read(body)?).await,
         "transactions" => transactions::list(cluster, node.clock.now()).await,
         "transaction-abort" => transactions::abort(cluster, &read(body)?, node.clock.now()).await,
         "transaction-end" => transactions::end(cluster, &read(body)?, node.clock.now()).await,
+
+        // Destructive acts that can be undone, and topics that are copied from other clusters.
         "acts" => undo::list(cluster).await,
         "act-undo" => undo::undo(cluster, &read(body)?).await,
         "mirrors" => mirrors::list(cluster).await,
         "mirror-change" => mirrors::change(cluster, &read(body)?).await,
+
         _ => Err(Fault::unknown(format!("There is no call {name:?}."))),
     }
 }

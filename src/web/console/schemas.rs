@@ -235,7 +235,8 @@ fn take_framed(piece: &mut Value) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
     Some((bytes(0), bytes(1)?))
 }
 
-/// Adds the field `schema` to keys and values with a schema: their decoded JSON, cut at `bytes_max`, or an error.
+/// Decodes the keys and values in `records` that `render_with_framing` has marked as having a schema.
+/// Each gets the field `schema`, with its JSON cut at `bytes_max`, or with an error.
 pub(super) async fn decode(
     schemas: &Schemas,
     topic: &str,

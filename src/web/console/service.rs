@@ -79,10 +79,12 @@ pub async fn serve_console(
         sessions: Sessions::new(id, gate.needs_login(), clock.monotonic()),
         history: RefCell::default(),
         looked_at: Cell::default(),
+        // Cookies do not tell ports apart, and one host may run several nodes.
         cookie: format!("vltava-console-{port}"),
         node: Node { id, status, clock, registry, gate, programs: Programs::default(), users },
     });
 
+    // Beside the listener run two endless tasks: one ends old sessions, one samples for the plots.
     let forgetting = async {
         loop {
             sleep(FORGET_EVERY).await;
@@ -154,6 +156,8 @@ impl Service {
             Ok(session) => session,
             Err(fault) => return without_body(upload, Err(fault).into()).await,
         };
+
+        // `session`, `login` and `sign-on` work without a session.
         let session = match (name, session) {
             ("session", current) => {
                 return without_body(upload, Ok(self.describe(current.as_deref())).into()).await;
@@ -178,6 +182,7 @@ impl Service {
         let caller =
             Caller { principal: session.login().principal.clone(), address: connection.address };
         let calling = async {
+            // The user's share limits memory and concurrent calls, and the ticket is this call's part of it.
             let share = self.node.registry.share(&caller);
             let Some(mut ticket) = Ticket::take(share, upload.peer()).await else {
                 return to_http(Err(Fault::busy()).into(), None);
@@ -224,6 +229,8 @@ impl Service {
             head.header(guard::TOKEN) == Some(&*session.token)
                 || (name == "session" && !gate.needs_login())
         };
+
+        // Check that the session's login is still valid.
         let session = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
         let checked = match (name, &session) {
             // These work whatever has become of the last session's login.
@@ -237,6 +244,7 @@ impl Service {
 
         match checked {
             Err(fault) if fault.code == Fault::LOGIN => {
+                // The login has ended.
                 if session.is_some() {
                     self.sessions.log_out(cookie);
                 }
@@ -289,6 +297,7 @@ impl Service {
         let schemas = registry.is_used().then(|| local_registry::schemas(registry, caller));
 
         let routed = session.with_cluster(registry, caller, &login, async |cluster| {
+            // Brokers that run Apache Kafka do not let this node act for the user, who then logs in there.
             let mut with_user_login =
                 Box::pin(beside_kafka::cluster(&self.node, &login, caller)).await;
             let cluster = with_user_login.as_mut().unwrap_or(cluster);
@@ -304,6 +313,8 @@ impl Service {
             if name == "counters" {
                 return Ok(counters);
             }
+
+            // The history is filtered by the user's own counters, which show what the user may see.
             self.looked_at.set(Some(Instant::now()));
             let now_ms = self.node.clock.monotonic();
             Ok(self.history.borrow().points(&routes::read(body)?, &counters, now_ms))
@@ -323,8 +334,6 @@ impl Service {
                 String::new()
             }
         };
-        let groups =
-            |session: &Session| Value::from_iter(session.login().principal.groups().names());
         let context = self.node.registry.context();
         let name = context.config.load().console_cluster_name().to_owned();
         json!({
@@ -334,7 +343,7 @@ impl Service {
             "tokens": gate.takes_tokens,
             "signOn": self.sign_on.as_ref().map(|sign_on| sign_on.address()),
             "user": session.map(user),
-            "groups": session.map(groups),
+        "groups": session.map(|session| Value::from_iter(session.login().principal.groups().names())),
             "token": session.map(|session| &session.token),
             "version": env!("CARGO_PKG_VERSION"),
         })

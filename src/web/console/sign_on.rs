@@ -117,18 +117,20 @@ impl SignOn {
     ) -> Result<(Login, Renewal), Fault> {
         let secret = check_node(self.node, &returned.attempt)?;
 
+        // Limit the trades that run at once, for each address and in total.
         let address_permits =
             self.address_trades.of(&address.to_string(), || Semaphore::new(ADDRESS_TRADES_MAX));
-        let permits = timeout(TRADE_WAIT, async {
+        let acquiring = timeout(TRADE_WAIT, async {
             (address_permits.acquire().await, self.trades.acquire().await)
         });
-        let permits = permits.await.map_err(|_| Fault::busy())?;
+        let permits = acquiring.await.map_err(|_| Fault::busy())?;
         let proof = (&*returned.code, &*returned.state, secret);
         let asked_ms = self.clock.monotonic();
         let tokens = self.provider.finish_login(proof, asked_ms, self.clock.now()).await;
         drop(permits);
         let tokens = tokens.map_err(login_fault)?;
 
+        // Without a refresh token no refresh is ever due, and the session ends with its access token.
         let due_ms = match tokens.refresh {
             Some(_) => self.due_ms(&tokens, asked_ms),
             None => {
@@ -136,8 +138,8 @@ impl SignOn {
                 Millis::MAX
             }
         };
-        let login = self.access.log_in(Credentials::Token(tokens.access), address).await;
-        let login = login.map_err(|refusal| match refusal {
+        let checked = self.access.log_in(Credentials::Token(tokens.access), address).await;
+        let login = checked.map_err(|refusal| match refusal {
             Refusal::Wrong => Fault::login(
                 "The broker has refused the identity provider's access token. The node's log has the cause; often \
                  the token lacks the broker's audience.",
@@ -171,6 +173,7 @@ impl SignOn {
                 // A task of its own, so that the next refresh token is not lost when the browser leaves.
                 task::spawn(async move { sign_on.refresh(&session, &mut token, address).await });
             }
+            // Wait for the refresh, but not for ever: the old token may still be valid.
             drop(timeout_at(renewal.wait_until.get(), renewal.token.lock()).await);
         }
 
@@ -179,6 +182,7 @@ impl SignOn {
             return Err(Fault::login(why));
         }
         match validity {
+            // This session has no refresh token.
             Err(Refusal::Wrong) if renewal.due_ms.get() == Millis::MAX => {
                 Err(Fault::login("Your token has expired."))
             }
@@ -205,6 +209,7 @@ impl SignOn {
         match self.provider.refresh_tokens(&old).await {
             Ok(tokens) => {
                 let due_ms = self.due_ms(&tokens, asked_ms);
+                // A provider that sends no new refresh token lets the old one be used again.
                 *token = tokens.refresh.or(Some(old));
                 match self.access.log_in(Credentials::Token(tokens.access), address).await {
                     Ok(login) if login.principal.as_str() == user.as_str() => {
@@ -216,6 +221,7 @@ impl SignOn {
                     Err(Refusal::Wrong) => {
                         end("The broker has refused your new token.", "the new token is refused");
                     }
+                    // The broker cannot check the token now.
                     Err(_) => {}
                 }
             }

@@ -149,6 +149,7 @@ impl Stretch {
                 break;
             }
 
+            // As a `read_committed` consumer does, follow which producers are in an aborted transaction.
             let header = batch.header();
             while let Some(transaction) =
                 aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())
@@ -253,6 +254,7 @@ pub(super) async fn read(
             fetch(cluster, source, partitions, stretches, show, &mut round).await?;
         }
 
+        // The round has brought nothing. Retry if a quota or remote storage has held records back.
         if round.bytes == 0 && !round.has_advanced {
             if !round.is_held_back {
                 // The remaining offset ranges lie beyond the ends of their partitions.
@@ -305,6 +307,7 @@ async fn fetch(
     request.isolation_level = is_stable.into();
     let node = cluster.node(leader).await?;
     let version = node.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
+    // Ask the broker to say whether a response without records means a gap in the offsets.
     gap::ask(&mut request, version);
     let partitions = fetch::partitions(node.send(&request, version).await?)?;
 

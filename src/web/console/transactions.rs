@@ -62,6 +62,7 @@ fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> b
 /// Lists the open transactions, each with its age, whether it `hangs`, and whether it `isLong`.
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
     let open = find_open(cluster).await?;
+    // The coordinator's state of each producer's transaction.
     let owners = if open.is_empty() {
         BTreeMap::new()
     } else {
@@ -71,6 +72,9 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
         )
         .await?
     };
+
+    // A producer that no coordinator lists may only be hidden from this user. Its transaction counts
+    // as hanging only if the user may see all transactions.
     let has_unlisted =
         open.iter().any(|transaction| !owners.contains_key(&transaction.producer_id));
     let sees_all = has_unlisted && sees_all_transactions(cluster).await?;
@@ -109,20 +113,21 @@ async fn find_open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
         let request = transactions::producers_request(&partitions);
         for topic in cluster.node(leader).await?.ask(&request).await?.topics {
             for partition in &topic.partitions {
-                let producers = partition.active_producers.iter();
-                open.extend(
-                    producers.filter(|producer| producer.current_txn_start_offset >= 0).map(
-                        |producer| Open {
-                            topic: topic.name.clone(),
-                            partition: partition.partition_index,
-                            producer_id: producer.producer_id,
-                            producer_epoch: producer.producer_epoch,
-                            coordinator_epoch: producer.coordinator_epoch,
-                            start_offset: producer.current_txn_start_offset,
-                            last_timestamp: producer.last_timestamp,
-                        },
-                    ),
-                );
+                for producer in &partition.active_producers {
+                    // A negative offset means that the producer has no open transaction here.
+                    if producer.current_txn_start_offset < 0 {
+                        continue;
+                    }
+                    open.push(Open {
+                        topic: topic.name.clone(),
+                        partition: partition.partition_index,
+                        producer_id: producer.producer_id,
+                        producer_epoch: producer.producer_epoch,
+                        coordinator_epoch: producer.coordinator_epoch,
+                        start_offset: producer.current_txn_start_offset,
+                        last_timestamp: producer.last_timestamp,
+                    });
+                }
             }
         }
     }
@@ -160,7 +165,8 @@ fn is_row_of(row: &Value, transaction: &Open) -> bool {
     Open::deserialize(row).is_ok_and(|listed| listed.is_same_as(transaction))
 }
 
-/// Ends a transaction in one partition by the marker that its coordinator does not send.
+/// Aborts a hanging transaction in one partition, by writing the abort marker that its coordinator
+/// will never send.
 pub(super) async fn abort(
     cluster: &mut Cluster,
     asked: &Open,

@@ -88,6 +88,7 @@ impl Clients {
 
     /// Returns the pool of `caller`, and creates it if necessary.
     fn user(&self, caller: &Caller) -> Rc<User> {
+        // Connections are shared only by callers with the same rights, and all of these can change them.
         let principal = &caller.principal;
         let key = (
             principal.as_str().to_owned(),
@@ -98,6 +99,7 @@ impl Clients {
         let mut users = self.users.borrow_mut();
         if users.len() >= USERS_MAX && !users.contains_key(&key) {
             // Evict only an idle user. The number of active users is bounded by the listener's connection limit.
+            // A user is idle if only this map refers to it.
             let idle = users.iter().filter(|(_, user)| Rc::strong_count(user) == 1);
             let idlest = idle.min_by_key(|(_, user)| user.used.get()).map(|(key, _)| key.clone());
             if let Some(key) = idlest {

@@ -117,6 +117,7 @@ fn write(
     for chunk in chunks {
         let place = &chunk.place;
         let topic = json!(chunk.place.topic);
+        // The offset up to which this chunk is in the response.
         let mut end = chunk.position;
         let mut is_cut = false;
 
@@ -130,6 +131,7 @@ fn write(
                     handout.records.push(b',');
                     handout.records.extend_from_slice(text.as_bytes());
                 }
+                // The response is full, time is up, or the record cannot be read. Only the last is an error.
                 left_out => {
                     handout.stop = left_out.err();
                     is_cut = true;
@@ -142,6 +144,7 @@ fn write(
         });
 
         match read {
+            // The chunk may end with records that are never handed out, such as control records.
             Ok(chunk_end) if !is_cut => end = chunk_end,
             Ok(_) => {}
             Err(error) => {

@@ -93,6 +93,7 @@ impl Instance {
     ) {
         let mut expiry = Instant::now() + lifetime;
         let close_reply = loop {
+            // Wake up for the next heartbeat, or when the instance expires.
             let wake = self.maintain().await.map_or(expiry, |wake| wake.min(expiry));
             tokio::select! {
                             biased;
@@ -108,6 +109,7 @@ impl Instance {
                 break None;
             }
                         }
+            // Only a command extends the lifetime.
             expiry = Instant::now() + lifetime;
         };
 
@@ -180,6 +182,7 @@ impl Instance {
         let Some(subject) = subject else { return Ok(Answer::done()) };
         self.settings.subject = subject;
         let consumer = self.consumer.insert(Consumer::new(self.settings.clone(), (self.connect)()));
+        // Find the partitions now, so that this call fails if they cannot be had.
         if let Err(failure) = assigned(consumer).await {
             self.leave().await;
             return Err(failure);
@@ -253,6 +256,7 @@ impl Instance {
             (Some(offsets), _) => {
                 let positions = offsets
                     .iter()
+                    // The leader epoch is unknown.
                     .map(|(place, offset, _)| (place.clone(), (*offset, -1)))
                     .collect_map();
                 let metadata =
@@ -289,6 +293,7 @@ impl Instance {
             let poll_end =
                 end.clamp(Instant::now() + POLL_INTERVAL / 10, Instant::now() + POLL_INTERVAL);
             let polled = consumer.poll(Some(poll_end)).await;
+            // Discard the rebalance events, so that their queue does not grow.
             while consumer.event().is_some() {}
             let mut chunks = match polled {
                 Ok(chunk) => Vec::from_iter(chunk),
@@ -298,7 +303,8 @@ impl Instance {
 
             // Check the rights again: some chunks were fetched for an earlier call.
             if let Err(failure) = check_readable(&self.schemas.source, &chunks).await {
-                settle(consumer, chunks, &[]);
+                // Nothing was handed out, so these records are read again next time.
+                advance_or_rewind(consumer, chunks, &[]);
                 return drop(reply.send(Err(failure)));
             }
 
@@ -312,10 +318,15 @@ impl Instance {
                     let was_sent = consumer
                         .run_while_heartbeating(deliver(handout.records, self.form, reply))
                         .await;
-                    return settle(consumer, chunks, if was_sent { &handout.ends } else { &[] });
+                    // The records count as consumed only if the whole answer was sent.
+                    return advance_or_rewind(
+                        consumer,
+                        chunks,
+                        if was_sent { &handout.ends } else { &[] },
+                    );
                 }
                 // Nothing to send, but the chunks may have had control records that are now passed.
-                settle(consumer, chunks, &handout.ends);
+                advance_or_rewind(consumer, chunks, &handout.ends);
                 if let Some(failure) = handout.stop {
                     return drop(reply.send(Err(failure)));
                 }
@@ -386,7 +397,7 @@ async fn check_readable(
 }
 
 /// Marks each leading chunk as consumed up to its offset in `ends`, and puts unsent records back into the consumer.
-fn settle(consumer: &mut Consumer, mut chunks: Vec<Chunk>, ends: &[Offset]) {
+fn advance_or_rewind(consumer: &mut Consumer, mut chunks: Vec<Chunk>, ends: &[Offset]) {
     for (chunk, &end) in chunks.iter_mut().zip(ends) {
         if end > chunk.position {
             consumer.mark_consumed(chunk, end);

@@ -114,6 +114,7 @@ impl Rest {
             head.header("Host").filter(|host| host.len() <= HOST_BYTES_MAX).unwrap_or("localhost");
         let base_url = format!("{protocol}://{host}");
 
+        // A ticket is this call's part of the user's share of memory and concurrent calls.
         let media_type = call::media_type(head);
         let ticket = Ticket::take(self.0.registry.share(caller), upload.peer()).await;
         let Some(ticket) = ticket else {
@@ -149,6 +150,8 @@ async fn route(call: &mut Call<'_>, upload: Upload) -> Result<Answer, Failure> {
     }
 
     call.body = call.ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await?;
+    // Parsed JSON takes far more memory than its text, so the values are counted. Calls that produce
+    // records may have more of them.
     let values = values_in(&call.body);
     let has_records = matches!(path[..], ["topics", ..] | [.., "records:batch"]);
     if values > VALUES_MAX && !has_records {

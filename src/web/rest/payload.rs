@@ -171,6 +171,7 @@ impl Encoder {
                 text().ok_or_else(|| wrong("is not a string."))?.into_bytes()
             }
             Self::Plain(Embedded::Schema(_)) => {
+                // The format needs a schema, but the call names none.
                 let code = if part == Part::Key { 42201 } else { 42202 };
                 let part = part.name();
                 return Err(Failure::new(

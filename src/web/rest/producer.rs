@@ -150,6 +150,7 @@ impl Producer {
     ) -> Vec<Result<Written, Failure>> {
         let mut outcomes: Outcomes = vec![None; records.len()];
         let mut queues = self.queue_records(cluster, target, records, &mut outcomes);
+        // `fresh` is the latest producer id at sequence 0, with which a partition that is new starts.
         let mut fresh = self.fresh.take();
         let stop = write(cluster, target.name, records, &mut queues, &mut fresh, &mut outcomes)
             .await
@@ -169,6 +170,8 @@ impl Producer {
             }
         }
         self.fresh = fresh;
+
+        // Bound the memory: starting over only costs a new producer id.
         if self.sequences.len() > SEQUENCES_MAX {
             *self = Self::new();
         }
@@ -209,14 +212,12 @@ impl Producer {
             }
 
             let (queue, bytes) = queues.entry(partition).or_insert_with(|| {
-                let sequence = self.sequences.remove(&TopicPartition::new(target.name, partition));
-                (
-                    PartitionQueue {
-                        sequence: sequence.or(self.fresh),
-                        ..PartitionQueue::default()
-                    },
-                    0,
-                )
+                let earlier = self.sequences.remove(&TopicPartition::new(target.name, partition));
+                let queue = PartitionQueue {
+                    sequence: earlier.or(self.fresh),
+                    ..PartitionQueue::default()
+                };
+                (queue, 0)
             });
             *bytes += record.size();
             match queue.batches.back_mut() {
@@ -243,6 +244,7 @@ async fn write(
 ) -> Result<(), Failure> {
     let mut pause = Pause::until(RETRIES_MAX);
     while queues.values().any(|queue| !queue.batches.is_empty()) {
+        // A partition without a sequence needs a new producer id.
         if queues.values().any(|queue| queue.sequence.is_none()) {
             let new = new_sequence(cluster).await?;
             for queue in queues.values_mut() {
@@ -324,6 +326,8 @@ async fn send_round(
             Ok((_connection, answer)) => answer.wait().await,
             Err(error) => Err(error),
         };
+
+        // A partition without a response gets a network error, after which its batch is sent again.
         let (answer, why) = match answer {
             Ok(answer) => (answer.responses, "the response lacks the partition".to_owned()),
             Err(error) => (Vec::new(), error.to_string()),
@@ -389,8 +393,9 @@ impl PartitionQueue {
         let is_retriable = is_transient(&error);
         let failure = Failure::from(error);
 
-        // The batch may have been written, so its sequence number must not be reused: the next batch would be
-        // acknowledged as a duplicate, and lost.
+        // After these errors, and after any error that follows one of them, the batch may have been written.
+        // It can only be sent again as it is, or be given up with its producer id: another batch with its
+        // sequence number would be acknowledged as a duplicate, and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
         if is_retriable || is_unclear || self.unresolved_error.is_some() {
             self.batches.push_front(batch);
@@ -443,7 +448,8 @@ impl PartitionQueue {
         self.unresolved_error = None;
     }
 
-    /// Fails the records that the leader names, and sends the others again. If it names none, all fail.
+    /// Handles a `batch`, a list of indexes into `outcomes`, that the leader has refused. Fails the records
+    /// that the leader names as `culprits`, and sends the others again. If it names none, all fail.
     fn refuse(
         &mut self,
         mut batch: Vec<usize>,

@@ -158,7 +158,8 @@ fn setting<T: std::str::FromStr>(
 }
 
 impl Creation<'_> {
-    /// The consumer's settings, as yet without a subscription.
+    /// Checks the settings in the request, and returns those of a consumer in `group` that has no
+    /// subscription yet.
     fn settings(&self, group: &str) -> Result<Settings, Failure> {
         let reset = match self.reset.as_deref().map(str::to_ascii_lowercase).as_deref() {
             Some("earliest") => Some(Reset::Earliest),
@@ -220,6 +221,7 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     // Check the rights first, so that a user who may not see the group takes no slot.
     call.client().await?.cluster().coordinator(CoordinatorKind::Group, group).await?;
 
+    // Forget the instances that have ended, and take a slot within the broker's and the user's limits.
     let instances = &call.shared.instances;
     let mut open = instances.open.borrow_mut();
     open.retain(|_, handle| !handle.commands.is_closed());
@@ -227,7 +229,7 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     if open.contains_key(&key) {
         return Err(Failure::new(40902, "The group has an instance of this name already."));
     }
-    let user = &key.0;
+    let (user, ..) = &key;
     let instance_count = open.keys().filter(|(owner, ..)| owner == user).count();
     let slot = instances.take_slot(user, instance_count)?;
 
@@ -246,6 +248,7 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
         consumer: None,
     };
 
+    // One task runs the instance, and another closes it when its user's login ends.
     let (commands, mailbox) = mpsc::channel(COMMANDS_MAX);
     task::spawn(Box::pin(instance.run(mailbox, instances.lifetime, slot)));
     let login = Rc::new(watch::Sender::new(call.login.clone()));
@@ -293,6 +296,7 @@ pub(super) async fn route(
             "The instance was created by a login with other groups. Delete it, and create it again.",
         ));
     }
+    // The instance lives on with the newest login, such as a refreshed token.
     handle.login.send_replace(call.login.clone());
 
     if call.body.len() > BODY_BYTES_MAX {
@@ -378,6 +382,7 @@ impl Handle {
 
 /// Waits for the instance's next records. Answers with an empty list if none arrive in time.
 async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
+    // `HEAD` is routed like `GET`, but would consume records without delivering them.
     if call.head.method != "GET" {
         return Err(Failure::no_route());
     }

@@ -34,6 +34,7 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
         _ => Err(Failure::no_route()),
     };
 
+    // Version 2 has an error code of its own for a missing topic.
     outcome.map_err(|failure| {
         if failure.code == Failure::NO_TOPIC {
             Failure { code: NO_TOPIC, ..failure }

@@ -79,6 +79,8 @@ pub(super) async fn route(
         Changes { data: BoundedList(vec![change]), validate_only: None }
     };
 
+    // `segment` is `config` or `broker-config`, so the suffix is `s` or `s:alter`. A GET is answered at
+    // once. The other calls give the changes to make.
     let suffix = path.first().and_then(|first| first.strip_prefix(segment));
     let changes = match (call.method(), suffix, path.get(1..).unwrap_or_default()) {
         ("GET", Some("s"), []) => {
@@ -168,6 +170,8 @@ pub(super) async fn list_for_all_topics(call: &Call<'_>) -> Result<Answer, Failu
     list.finish_with([])
 }
 
+/// Returns the resource for one setting of `owner`: its value, where that comes from, and the
+/// settings that it overrides.
 fn config_to_json(links: &Links, owner: Owner<'_>, config: &Setting) -> Value {
     let source = ConfigSource::name_of;
     let synonyms = config

@@ -41,7 +41,8 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
     let [id, path @ ..] = path else { return list(links, cluster).await };
     let group = match members::find(cluster, id).await? {
         (coordinator, listed) if is_consumer_group(&listed) => {
-            Group::describe(cluster, coordinator, listed, true).await?
+            let with_partitions = true;
+            Group::describe(cluster, coordinator, listed, with_partitions).await?
         }
         _ => return Err(Failure::missing("The consumer group")),
     };

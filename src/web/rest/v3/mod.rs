@@ -28,6 +28,7 @@ pub(super) fn check_cluster(call: &Call<'_>, id: &str) -> Result<(), Failure> {
 /// Answers a call of version 3. `path` has the segments after `/v3`.
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
     let links = Links::new(call);
+    // All other routes lie below `/clusters/ID`. In them, a dash stands for all brokers or topics.
     let path = match (call.method(), path) {
         ("GET", ["clusters"]) => return links.cluster_list().finish_with([cluster(call).await?]),
         (_, ["clusters", id, rest @ ..]) => {

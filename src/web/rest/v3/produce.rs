@@ -89,6 +89,7 @@ struct Batch {
 /// ids.
 pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failure> {
     let records = call.read::<Batch>()?.entries.0;
+    // The set is smaller than the batch if an id is missing, invalid or repeated.
     let ids: Vec<_> = records.iter().filter_map(|record| record.id.clone()).collect();
     let valid: HashSet<_> =
         ids.iter().filter(|id| (1..=ID_BYTES_MAX).contains(&id.len())).collect();
@@ -183,6 +184,7 @@ impl Stream {
         let mut ahead = 0;
         let mut room = self.share.answers();
         loop {
+            // Write the group, and make a line for each record, and one for an error that ends the stream.
             let count = group.objects.len();
             let written = self.write(&mut group).await;
             let outcomes = written.unwrap_or_else(|failure| vec![Err(failure); count]);
@@ -198,6 +200,7 @@ impl Stream {
             let has_ended = group.end.is_some();
             drop(group);
 
+            // An empty channel means that the client has taken all answers.
             if pieces.capacity() == GROUPS_AHEAD {
                 ahead = 0;
                 room = self.share.answers();
@@ -290,6 +293,7 @@ impl Stream {
                 until = until.min(Instant::now() + BODY_MAX);
             }
             match body_limits::piece(&mut self.upload, until).await.transpose()? {
+                // The outer `None` is a timeout, and the inner one the end of the body.
                 Some(Some(piece)) => {
                     if !self.has_begun {
                         self.has_begun = true;
@@ -317,6 +321,7 @@ async fn write(
     topic: &str,
     records: Vec<Result<Record, Failure>>,
 ) -> Result<Vec<Result<Value, Failure>>, Failure> {
+    // If no record could be parsed, the cluster is not needed.
     if records.iter().all(Result::is_err) {
         return Ok(records.into_iter().filter_map(Result::err).map(Err).collect());
     }
@@ -377,10 +382,13 @@ async fn encode_all(
         let schemas = shared.schemas(caller);
         let mut encoders = Encoders { schemas, topic, cache: HashMap::new(), held_bytes: 0 };
         let mut prepared = Vec::new();
-        while let Some(record) = records.next_if(|_| encoders.held_bytes < HELD_BYTES_MAX) {
+        while encoders.held_bytes < HELD_BYTES_MAX
+            && let Some(record) = records.next()
+        {
             prepared.push(encoders.prepare(record).await);
         }
 
+        // Encode on a worker thread, which takes the memory's reservation along and gives it back.
         let now = shared.timestamp();
         let encoding = move |job: &Job| {
             let run: Vec<Result<Encoded, Failure>> = prepared
@@ -459,11 +467,13 @@ impl Encoders<'_> {
             }
         };
 
+        // Failures are cached too, so that the registry is asked once for all records of a run.
         let key = (part == Part::Key, naming, choice);
         if let Some(cached) = self.cache.get(&key) {
             return cached.clone().map(Some);
         }
-        let writer = self.schemas.writer((self.topic, part), &key.1, &key.2, None).await;
+        let (_, naming, choice) = &key;
+        let writer = self.schemas.writer((self.topic, part), naming, choice, None).await;
         self.held_bytes += writer.as_ref().map_or(0, |writer| writer.bytes_max());
         let encoder = writer.map(|writer| Encoder::Schema(Arc::new(writer))).map_err(Failure::from);
         self.cache.entry(key).or_insert(encoder).clone().map(Some)
@@ -497,6 +507,7 @@ fn encode(
         })
         .collect::<Result<_, Failure>>()?;
 
+    // `bytes` and `encoders` have the key's entry first, and the value's second.
     let mut bytes = [None, None];
     let mut described = Vec::new();
     for (index, (part, data)) in

@@ -33,6 +33,7 @@ impl Splitter {
                 return Err(too_long());
             }
 
+            // Count the braces, except those within strings.
             self.open.push(byte);
             match (self.quoting.covers(byte), byte) {
                 (false, b'{') => self.depth += 1,

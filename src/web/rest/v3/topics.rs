@@ -198,6 +198,7 @@ async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
         .into_iter()
         .flat_map(|list| list.0)
         .map(|setting| (setting.name, setting.value));
+    // -1 leaves the number to the broker's default.
     let count = asked.partitions_count.unwrap_or(-1);
     let factor = asked.replication_factor.unwrap_or(-1);
     let mut topic = topics::new(&asked.topic_name, count, factor, configs);
@@ -215,6 +216,7 @@ async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
         .pop()
         .ok_or_else(|| Failure::missing("The topic"))?;
     if !validate_only {
+        // Wait until the topic is in the metadata, so that the client's next call finds it.
         wait_for_metadata(client.cluster(), &asked.topic_name, |count| count > 0).await;
     }
 
@@ -346,7 +348,8 @@ pub(super) async fn replicas_on(call: &Call<'_>, broker: NodeId) -> Result<Answe
         .finish_with(replicas)
 }
 
-/// The reassignments under way. A dash stands for all topics, or for all partitions.
+/// Answers with the ongoing reassignments: a list, or a single one if `partition` is a number. A dash
+/// as `topic` or `partition` stands for all.
 async fn reassignments(call: &Call<'_>, topic: &str, partition: &str) -> Result<Answer, Failure> {
     let only: Option<PartitionId> = (partition != "-").then(|| number(partition)).transpose()?;
     let links = &Links::new(call);
