@@ -69,8 +69,12 @@ impl Decimal {
             (Some((digits, exponent)), Some((divisor @ 1.., divisor_exponent))) => {
                 // A divisor of 20 digits has fewer than 70 factors of two or five.
                 let zeros = (exponent - divisor_exponent).min(70);
-                let times_ten = |rest: i128, _| rest.saturating_mul(10) % divisor;
-                zeros >= 0 && (0..zeros).fold(digits % divisor, times_ten) == 0
+                // Append the zeros one at a time, and keep only the remainder, so that nothing
+                // overflows.
+                zeros >= 0
+                    && (0..zeros)
+                        .fold(digits % divisor, |rest, _| rest.saturating_mul(10) % divisor)
+                        == 0
             }
             _ => false,
         }

@@ -22,8 +22,8 @@ fn pair(reader: Id, writer: Id) -> Pair {
 }
 
 impl Rules<'_> {
-    /// Judges whether one type of the reader can read one type of the writer. `run.refuse` records a
-    /// reason against that, and `run.require` makes the verdict depend on a nested pair of types.
+    /// Judges whether one type of the reader can read one type of the writer. `run.refuse` records
+    /// a reason against that, and `run.require` makes the verdict depend on a nested pair of types.
     fn judge(&self, ids: Pair, run: &mut Comparison) {
         let reader = &self.readers[ids.reader];
         let writer = &self.writers[ids.writer];
@@ -86,7 +86,8 @@ impl Rules<'_> {
             let writer = &self.writers[*id];
             run.spend_on(writer.label());
             let full = writer.name.as_ref().map(|name| name.full.as_str());
-            // The simple name finds a branch of that name, and the full name a branch with that alias.
+            // The simple name finds a branch of that name, and the full name a branch with that
+            // alias.
             let keys = [full.map(|full| split_name(full).1), full];
             let candidates = keys.iter().filter_map(|key| by_name.get(key)).flatten();
             if run.first_fit(candidates.clone().map(|branch| pair(*branch, *id))).is_some() {
@@ -170,8 +171,8 @@ fn check_symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
 }
 
 /// Words a finding in the shape of Confluent's messages. Each kind has two pieces of advice: for a
-/// new schema that is the reader, and for one that is the writer. `READER`, `WRITER` and `ADVICE` are
-/// placeholders, which are filled in once it is known which schema is the new one.
+/// new schema that is the reader, and for one that is the writer. `READER`, `WRITER` and `ADVICE`
+/// are placeholders, which are filled in once it is known which schema is the new one.
 fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let (problem, advice) = match kind {

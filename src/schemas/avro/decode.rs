@@ -124,8 +124,9 @@ impl<'a> Decoder<'a> {
         let mut items = Vec::new();
         let mut left = 0;
         while self.has_next(&mut left)? {
-            let item = self.value(id, depth);
-            items.push(item.map_err(|error| error.within(&items.len().to_string()))?);
+            let index = items.len();
+            let item = self.value(id, depth).map_err(|error| error.within(&index.to_string()))?;
+            items.push(item);
         }
         Ok(Value::Array(items))
     }
@@ -181,8 +182,10 @@ impl<'a> Decoder<'a> {
         let bytes = self.take(length)?;
         self.budget.spend(length)?;
         let readable = self.readable(logical).and_then(|logical| logical.show_bytes(bytes));
-        Ok(readable
-            .unwrap_or_else(|| Value::String(bytes.iter().copied().map(char::from).collect())))
+        Ok(match readable {
+            Some(value) => value,
+            None => Value::String(bytes.iter().copied().map(char::from).collect()),
+        })
     }
 
     fn string(&mut self) -> Result<String, Mismatch> {

@@ -56,10 +56,12 @@ impl Checker<'_> {
             (Kind::Primitive(primitive), _) => Some(is_primitive(*primitive, value)),
             (Kind::Enum(_) | Kind::Fixed(_), Json::String(_)) => Some(true),
             (Kind::Array(id), Json::Array(items)) => {
-                self.all_fit(items.iter().map(|item| (*id, Some(item))), depth)
+                let parts = items.iter().map(|item| (*id, Some(item)));
+                self.all_fit(parts, depth)
             }
             (Kind::Map(id), Json::Object(entries)) => {
-                self.all_fit(entries.iter().map(|(_, value)| (*id, Some(value))), depth)
+                let parts = entries.iter().map(|(_, value)| (*id, Some(value)));
+                self.all_fit(parts, depth)
             }
             (Kind::Record(record), Json::Object(entries)) => {
                 // Looking up the keys counts as work too.

@@ -220,8 +220,9 @@ impl Encoder<'_> {
         result.map_err(|error| error.within(&field.name))
     }
 
-    /// Encodes a value of a union: the index of a branch, then the value. Tries first the branch that a
-    /// wrapper such as `{"int": 1}` names, and then the value as it is with each branch in turn.
+    /// Encodes a value of a union: the index of a branch, then the value. Tries first the branch
+    /// that a wrapper such as `{"int": 1}` names, and then the value as it is with each branch in
+    /// turn.
     fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
         // An object with one key is a wrapper if that key names a branch.
@@ -286,6 +287,10 @@ impl Encoder<'_> {
 
 /// The value as an integer. `1.0` counts too, as long as a double holds it exactly.
 fn integer(value: &Value) -> Option<i64> {
-    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
-    value.as_i64().or_else(|| value.as_f64().filter(is_whole).map(|number| number as i64))
+    if let Some(number) = value.as_i64() {
+        return Some(number);
+    }
+    let number = value.as_f64()?;
+    let is_whole = number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
+    is_whole.then_some(number as i64)
 }

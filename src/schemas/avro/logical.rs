@@ -35,8 +35,9 @@ pub(crate) enum Logical {
 }
 
 impl Logical {
-    /// Parses the `logicalType` of the schema `json`, whose stored type is `kind`. As in Avro, a logical
-    /// type that is unknown or does not match the stored type is ignored, which gives `None`.
+    /// Parses the `logicalType` of the schema `json`, whose stored type is `kind`. As in Avro, a
+    /// logical type that is unknown or does not match the stored type is ignored, which gives
+    /// `None`.
     pub(super) fn parse(json: &Json, kind: &Kind) -> Option<Self> {
         use Primitive::{Bytes, Int, Long, String};
         let name = json.get("logicalType")?.as_str()?;
@@ -44,7 +45,8 @@ impl Logical {
             ("decimal", Kind::Primitive(Bytes) | Kind::Fixed(_)) => {
                 let precision = json.get("precision")?.as_integer::<u32>()?;
                 let scale = json.get("scale").map_or(Some(0), Json::as_integer)?;
-                // A fixed type limits the digits to those that fit into its bits, less one for the sign.
+                // A fixed type limits the digits to those that fit into its bits, less one for the
+                // sign.
                 let precision_max = match kind {
                     Kind::Fixed(size) => 2_f64.log10() * (8.0 * *size as f64 - 1.0),
                     _ => f64::from(i32::MAX),
@@ -147,8 +149,8 @@ impl Logical {
             (Self::Decimal { precision, scale }, Value::Number(number)) => {
                 (precision, scale, number.to_string())
             }
-            // In Avro's JSON a string holds a decimal's bytes. It is read as digits only if, taken as
-            // bytes, it would have the wrong size or exceed the precision.
+            // In Avro's JSON a string holds a decimal's bytes. It is read as digits only if, taken
+            // as bytes, it would have the wrong size or exceed the precision.
             (Self::Decimal { precision, scale }, Value::String(text))
                 if size.is_some_and(|size| size != text.len())
                     || !unscaled(text.as_bytes())

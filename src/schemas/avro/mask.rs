@@ -48,9 +48,9 @@ pub(crate) struct AvroPlan {
 }
 
 impl AvroSchema {
-    /// Reduces this schema to its named types, their fields and their hidden tags, which is the form in
-    /// which versions are compared. Each type has an entry at the index of its id, empty if the type
-    /// has no name. A last entry has one field, which stands for the whole value.
+    /// Reduces this schema to its named types, their fields and their hidden tags, which is the
+    /// form in which versions are compared. Each type has an entry at the index of its id, empty if
+    /// the type has no name. A last entry has one field, which stands for the whole value.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
         let mut records = Vec::new();
         for avro_type in &self.types {
@@ -84,8 +84,8 @@ impl AvroSchema {
         Outline(records)
     }
 
-    /// Adds to `field` the named types that occur in its type `id`, looking through arrays, maps and
-    /// unions. A hidden tag on an unnamed type on the way counts as a tag on the field.
+    /// Adds to `field` the named types that occur in its type `id`, looking through arrays, maps
+    /// and unions. A hidden tag on an unnamed type on the way counts as a tag on the field.
     fn describe(&self, id: Id, hidden: Hidden<'_>, field: &mut Field) {
         match &self.types[id].kind {
             Kind::Record(_) | Kind::Enum(_) | Kind::Fixed(_) => return field.holds.push(id),
@@ -164,8 +164,8 @@ impl AvroSchema {
     }
 
     /// Appends the encoding of the type's empty value: null where a union allows it, else zero or
-    /// nothing. `enclosing` has the record types that are being written around it. Returns `false` if
-    /// the value would contain one of them again, and so have no end.
+    /// nothing. `enclosing` has the record types that are being written around it. Returns `false`
+    /// if the value would contain one of them again, and so have no end.
     fn put_empty(
         &self,
         id: Id,
@@ -271,8 +271,8 @@ impl Compiler<'_> {
     fn member(&mut self, place: Place, id: Id, approval: Approval) -> Result<Member, SchemaError> {
         self.work.spend(16 + approval.cost())?;
 
-        // A field that is not listed itself may lead to nested fields that are. It passes only if all
-        // its data lie in records, whose fields are then judged one by one.
+        // A field that is not listed itself may lead to nested fields that are. It passes only if
+        // all its data lie in records, whose fields are then judged one by one.
         let is_approved =
             approval.is_listed() || (!approval.is_empty() && self.schema.holds_only_records(id));
         let is_hidden = !is_approved || self.hidden.contains(&place);
@@ -287,9 +287,10 @@ impl Compiler<'_> {
         let pseudonym = self.without.iter().position(|hidden| !hidden.contains(&place));
         let may_be_hashed =
             pseudonym.is_some() && is_hidden && is_approved && self.schema.can_be_hashed(id);
+        // A hidden value is replaced as a whole, so approvals within it do not matter.
+        let inner_approval = if is_hidden { Approval::All } else { approval };
         Ok(Member {
-            // A hidden value is replaced as a whole, so approvals within it do not matter.
-            id: self.states.number((id, if is_hidden { Approval::All } else { approval })),
+            id: self.states.number((id, inner_approval)),
             blank: is_hidden.then(|| blank.into()),
             pseudonym: if may_be_hashed { pseudonym } else { None },
         })
@@ -320,8 +321,8 @@ impl AvroPlan {
     /// schema.
     pub(crate) fn run(&self, payload: &[u8], out: Output<'_>) -> Result<Outcome, Misfit> {
         let has_hidden = self.has_hidden;
-        // A schema that is just `bytes` has no length and no fields. If it is hidden, writing nothing
-        // makes the value empty.
+        // A schema that is just `bytes` has no length and no fields. If it is hidden, writing
+        // nothing makes the value empty.
         if self.is_bare_bytes {
             return Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: has_hidden });
         }
@@ -338,8 +339,8 @@ impl AvroPlan {
         // The last step stands for the whole value.
         run.value::<true>(self.steps.len() - 1, 0)?;
 
-        // Bytes left over show that another schema wrote the record. Avro's data have no field names,
-        // so a hidden value may then lie in any field that was copied.
+        // Bytes left over show that another schema wrote the record. Avro's data have no field
+        // names, so a hidden value may then lie in any field that was copied.
         if !run.rest.is_empty() {
             return Err("it is longer than its schema says");
         }
@@ -430,8 +431,8 @@ impl Run<'_, '_> {
     fn hash(&mut self, id: Id, tag: usize) -> Result<(), Misfit> {
         self.values_left = self.values_left.checked_sub(1).ok_or("it has too many empty values")?;
 
-        // Copy all that precedes the value. So the branch indexes and block counts that the calls above
-        // this one have read reach the output unchanged.
+        // Copy all that precedes the value. So the branch indexes and block counts that the calls
+        // above this one have read reach the output unchanged.
         self.flush();
         match &self.steps[id] {
             Step::Union(branches) => {

@@ -28,7 +28,9 @@ pub(super) fn parse(
     strictness: Strictness,
 ) -> Parsed<AvroSchema> {
     let mut parser = Parser::default();
-    parser.types.extend(Primitive::ALL.map(|(kind, _)| Type::plain(Kind::Primitive(kind))));
+    for (primitive, _) in Primitive::ALL {
+        parser.types.push(Type::plain(Kind::Primitive(primitive)));
+    }
     let mut referenced = HashSet::new();
     for reference in references {
         let id = parser.document(reference.text).map_err(|error| error.in_reference(reference))?;
@@ -128,7 +130,8 @@ impl Parser {
         let name = required(json, owner, "name", "a string", Json::as_str)?;
         self.check_name(name)?;
 
-        // The order may be absent, or present but no string. The default, ascending, is stored as `None`.
+        // The order may be absent, or present but no string. The default, ascending, is stored as
+        // `None`.
         let order = json.get("order").map(|order| order.as_str().map(str::to_ascii_lowercase));
         let order = match order.as_ref().map(Option::as_deref) {
             None | Some(Some("ascending")) => None,
@@ -239,7 +242,8 @@ impl Parser {
 
         let record = Record { is_error: false, fields: Vec::new(), positions: HashMap::new() };
         let name = Some(Box::new(Name { full: full.clone(), doc: None, aliases: Vec::new() }));
-        let id = self.add(Type { name, ..Type::plain(Kind::Record(Box::new(record))) });
+        let placeholder = Type::plain(Kind::Record(Box::new(record)));
+        let id = self.add(Type { name, ..placeholder });
         self.ids.insert(full, id);
         self.undefined.insert(id);
         Ok(id)

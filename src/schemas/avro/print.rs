@@ -31,7 +31,9 @@ struct Printer<'a> {
 }
 
 fn put(object: &mut Properties, key: &str, value: Option<Json>) {
-    object.extend(value.map(|value| (key.to_owned(), value)));
+    if let Some(value) = value {
+        object.push((key.to_owned(), value));
+    }
 }
 
 fn strings<'a>(texts: impl Iterator<Item = &'a str>) -> Json {
@@ -150,7 +152,9 @@ impl Printer<'_> {
         put(&mut object, "default", default);
         put(&mut object, "order", field.order.map(Json::text));
         let aliases = self.in_order(&field.aliases);
-        put(&mut object, "aliases", (!aliases.is_empty()).then(|| strings(aliases.into_iter())));
+        if !aliases.is_empty() {
+            put(&mut object, "aliases", Some(strings(aliases.into_iter())));
+        }
         object.extend(self.properties(&field.properties, None));
         Json::Object(object)
     }

@@ -24,7 +24,8 @@ impl AvroSchema {
         let has_optional_parts = budget.spend(depth)?;
         let inner = |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
 
-        // Each arm writes the start of the value, and gives the number of zero bytes that complete it.
+        // Each arm writes the start of the value, and gives the number of zero bytes that complete
+        // it.
         let trailing_zeros = match (&self.types[id].kind, self.types[id].logical) {
             (Kind::Primitive(Primitive::String), Some(Logical::Uuid)) => {
                 out.push(2 * NIL_UUID.len() as u8);

@@ -22,8 +22,8 @@ impl AvroSchema {
         }
     }
 
-    /// Returns the type of the table column that holds values of the type `id`. `walk` guards against
-    /// types that contain themselves, and applies a logical type to the result.
+    /// Returns the type of the table column that holds values of the type `id`. `walk` guards
+    /// against types that contain themselves, and applies a logical type to the result.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
         let avro_type = &self.types[id];
         if let Kind::Union(branches) = &avro_type.kind
@@ -40,7 +40,8 @@ impl AvroSchema {
                 .iter()
                 .map(|field| {
                     let mut member = Member::named(&field.name, self.shape_of(field.id, walk)?);
-                    // A member's keys identify its column across versions, so a former name counts too.
+                    // A member's keys identify its column across versions, so a former name counts
+                    // too.
                     let aliases =
                         field.aliases.iter().filter(|alias| record.field(alias).is_none());
                     member.keys.extend(aliases.cloned());
@@ -220,8 +221,9 @@ impl<'a> Decoder<'a> {
 
     fn checked_text(&mut self) -> Result<Cell<'a>, Mismatch> {
         let length = self.length()?;
-        let text = str::from_utf8(self.take(length)?);
-        Ok(Cell::Bytes(text.map_err(|_| Mismatch::new("a string is not UTF-8"))?.as_bytes().into()))
+        let text = str::from_utf8(self.take(length)?)
+            .map_err(|_| Mismatch::new("a string is not UTF-8"))?;
+        Ok(Cell::Bytes(text.as_bytes().into()))
     }
 }
 

@@ -88,9 +88,9 @@ fn plain_reason(message: &str) -> Option<String> {
 }
 
 fn unquoted(text: &str) -> String {
-    let text = text.trim();
-    let text = text.strip_prefix(['\'', '"']).unwrap_or(text);
-    text.strip_suffix(['\'', '"']).unwrap_or(text).to_owned()
+    let trimmed = text.trim();
+    let unopened = trimmed.strip_prefix(['\'', '"']).unwrap_or(trimmed);
+    unopened.strip_suffix(['\'', '"']).unwrap_or(unopened).to_owned()
 }
 
 fn without_comma(line: &str) -> &str {

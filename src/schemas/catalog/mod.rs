@@ -99,10 +99,11 @@ pub fn answer(status: u16, body: &[u8]) -> Result<Value, Refusal> {
             Err(Refusal { status: 502, message })
         }
         (_, content) => {
-            let message =
-                content.ok().and_then(|error| Some(error["message"].as_str()?.to_owned()));
-            let unexplained = || format!("the registry answers with the status {status}");
-            Err(Refusal { status, message: message.unwrap_or_else(unexplained) })
+            let message = content
+                .ok()
+                .and_then(|error| Some(error["message"].as_str()?.to_owned()))
+                .unwrap_or_else(|| format!("the registry answers with the status {status}"));
+            Err(Refusal { status, message })
         }
     }
 }
@@ -263,9 +264,11 @@ impl<S: Source> Catalog<S> {
     /// of `subject`.
     async fn parse(&self, described: &Value, subject: &str) -> Result<Arc<Schema>, Refusal> {
         let name = described["schemaType"].as_str().unwrap_or(Format::Avro.name());
-        let unknown = || Refusal::invalid(format!("{name} is not a type of schema"));
+        let Some(format) = Format::from_name(name) else {
+            return Err(Refusal::invalid(format!("{name} is not a type of schema")));
+        };
         let texts = Texts {
-            format: Format::from_name(name).ok_or_else(unknown)?,
+            format,
             text: text_of(described)?,
             references: self.references(described, subject).await?,
         };

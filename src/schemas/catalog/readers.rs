@@ -45,8 +45,8 @@ type TopicReaders = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
 pub struct Readers(HashMap<String, TopicReaders>);
 
 impl Readers {
-    /// Fetches and parses the schema that `id` means in the keys or values of a topic, and stores it for
-    /// decoding. A failure is stored too, and is returned again without another call.
+    /// Fetches and parses the schema that `id` means in the keys or values of a topic, and stores
+    /// it for decoding. A failure is stored too, and is returned again without another call.
     pub async fn learn(
         &mut self,
         catalog: &Catalog<impl Source>,

@@ -169,11 +169,16 @@ impl<S: Source> Catalog<S> {
         let target = format!("/schemas/ids/{id}/versions?subject={}", escaped(subject));
         let users = self.source.call("GET", &target, None).await?;
         // The registry may have found the subject in another context.
-        let is_same = |holder: &&str| referred_subject(holder, subject) == *holder;
-        let holder = described["subject"].as_str().filter(is_same).unwrap_or(subject);
-        let version = users.as_array().into_iter().flatten().find(|user| user["subject"] == holder);
-        let foreign = || Refusal::invalid(format!("the schema {id} is not a version of {subject}"));
-        described["version"] = version.ok_or_else(foreign)?["version"].clone();
+        let holder = match described["subject"].as_str() {
+            Some(holder) if referred_subject(holder, subject) == holder => holder,
+            _ => subject,
+        };
+        let Some(usage) =
+            users.as_array().into_iter().flatten().find(|user| user["subject"] == holder)
+        else {
+            return Err(Refusal::invalid(format!("the schema {id} is not a version of {subject}")));
+        };
+        described["version"] = usage["version"].clone();
         described["id"] = id.into();
         Ok(described)
     }
@@ -212,8 +217,8 @@ fn indexes_in(schema: &Schema, message: Option<&str>) -> Result<Vec<i32>, Refusa
 /// Fails if the schema has an enabled rule that a writer would have to run.
 fn refuse_rules(stored: &Value) -> Result<(), Refusal> {
     let lists = ["domainRules", "encodingRules"].map(|kind| stored["ruleSet"][kind].as_array());
-    let runs = |rule: &&Value| rule["mode"] != "READ" && rule["disabled"] != true;
-    match lists.into_iter().flatten().flatten().find(runs) {
+    let mut rules = lists.into_iter().flatten().flatten();
+    match rules.find(|rule| rule["mode"] != "READ" && rule["disabled"] != true) {
         None => Ok(()),
         Some(rule) => Err(Refusal::invalid(format!(
             "the schema has the rule {}, which writers must run: use a client that runs rules",

@@ -138,7 +138,8 @@ impl Json {
         out
     }
 
-    /// Appends this value to `out` as JSON without white space. `fractions` says how numbers are spelled.
+    /// Appends this value to `out` as JSON without white space. `fractions` says how numbers are
+    /// spelled.
     fn write(&self, fractions: Fractions, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
@@ -146,6 +147,7 @@ impl Json {
             Self::Number(text) if matches!(fractions, Fractions::Spelled) => out.push_str(text),
             Self::Number(text) => write_number(text, fractions, out),
             Self::String(text) => write_string(text, out),
+
             Self::Array(items) => {
                 out.push('[');
                 for (index, item) in items.iter().enumerate() {
@@ -156,6 +158,7 @@ impl Json {
                 }
                 out.push(']');
             }
+
             Self::Object(entries) => {
                 out.push('{');
                 for (index, (key, value)) in entries.iter().enumerate() {

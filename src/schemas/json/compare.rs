@@ -68,7 +68,8 @@ impl Judge<'_> {
         let reader = &self.reader.nodes[reader_id];
         let writer = &self.writer.nodes[writer_id];
 
-        // Each arm reports the differences within one kind, and gives `false` if the kinds do not match.
+        // Each arm reports the differences within one kind, and gives `false` if the kinds do not
+        // match.
         let is_same_type = match (&reader.kind, &writer.kind) {
             (Kind::Any, _) | (_, Kind::Never) => true,
             (Kind::Combined(reader, readers), Kind::Combined(writer, writers)) => {
@@ -197,8 +198,8 @@ impl Judge<'_> {
         writer: Criterion,
         writers: &[Branch],
     ) {
-        // Different criteria can be compared only if the reader's is no stricter for these branches:
-        // `anyOf` is the most lenient, and with a single branch all three mean the same.
+        // Different criteria can be compared only if the reader's is no stricter for these
+        // branches: `anyOf` is the most lenient, and with a single branch all three mean the same.
         let is_comparable = reader == writer
             || reader == Criterion::Any
             || (writers.len() == 1 && (readers.len() == 1 || reader == Criterion::One))
@@ -259,8 +260,9 @@ impl Judge<'_> {
         }
         let (free, mut taken): (Vec<usize>, Vec<usize>) =
             (0..readers.len()).partition(|position| partners[*position].is_none());
-        // The queue holds a writer's branch with the reader's branch that it would give up. For each
-        // reader's branch that may be given up, `claimants` has the queue entry that would then take it.
+        // The queue holds a writer's branch with the reader's branch that it would give up. For
+        // each reader's branch that may be given up, `claimants` has the queue entry that would
+        // then take it.
         let mut waiting = VecDeque::from([(start, None)]);
         let mut claimants: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
         while let Some((position, given_up)) = waiting.pop_front()

@@ -52,7 +52,8 @@ pub(super) const LENIENTLY_ALLOWED: [&str; 9] = [
 /// The content model that `additionalProperties` or `additionalItems` gives, or else the matching
 /// `unevaluated…` keyword.
 fn model(schema: &JsonSchema, rest: Rest) -> Model {
-    match (rest.additional, rest.unevaluated.map(|id| (id, schema.kind(id)))) {
+    let unevaluated = rest.unevaluated.map(|id| (id, schema.kind(id)));
+    match (rest.additional, unevaluated) {
         (Additional::Schema(id), _) => Model::Partial(id),
         (Additional::False, _) | (_, Some((_, Kind::Never))) => Model::Closed,
         (_, None | Some((_, Kind::Any))) => Model::Open,
@@ -114,8 +115,8 @@ impl Judge<'_> {
         self.check_rests(reader.rest, writer.rest, &OBJECT_REST_KINDS);
     }
 
-    /// Checks a property that only the reader has a schema for, `id`. The writer's records may have it
-    /// all the same, with any value that the writer's content model allows for that name.
+    /// Checks a property that only the reader has a schema for, `id`. The writer's records may have
+    /// it all the same, with any value that the writer's content model allows for that name.
     fn property_added(&mut self, name: &str, id: Id, is_required: bool, writer: &Object) {
         let path = format!("/properties/{}", short(name));
         let has_default = self.reader.nodes[id].has_default;
@@ -165,7 +166,8 @@ impl Judge<'_> {
     fn dependencies(&mut self, reader: &Object, writer: &Object) {
         let path = |name: &str| format!("/dependencies/{}", short(name));
 
-        // "If this property is present, those must be too": the writer must demand at least the same.
+        // "If this property is present, those must be too": the writer must demand at least the
+        // same.
         for (name, needed) in &reader.dependent_names {
             let written = writer.dependent_names.get(name);
             let names = needed.iter().chain(written.into_iter().flatten()).chain([name]);
@@ -207,7 +209,8 @@ impl Judge<'_> {
 
         let RestKinds(path, removed, narrowed) = *unevaluated;
         let Some(id) = reader.unevaluated else { return };
-        match (self.reader.kind(id), writer.unevaluated.map(|id| (id, self.writer.kind(id)))) {
+        let written = writer.unevaluated.map(|id| (id, self.writer.kind(id)));
+        match (self.reader.kind(id), written) {
             (_, Some((_, Kind::Never))) | (Kind::Any, Some(_)) => {}
             (Kind::Never, _) => self.refuse_unless_lenient(removed, path),
             (_, None | Some((_, Kind::Any))) => self.refuse_unless_lenient(narrowed, path),

@@ -1,5 +1,5 @@
-//! Reports which JSON properties masking hides from a reader and which it shows. It walks through the
-//! states of a compiled plan as a record with every property would.
+//! Reports which JSON properties masking hides from a reader and which it shows. It walks through
+//! the states of a compiled plan as a record with every property would.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -33,9 +33,9 @@ struct Walk<'a> {
 }
 
 impl JsonPlan {
-    /// Lists the hidden and the shown properties of this plan. With `only`, the tags in the schemas are
-    /// ignored, and just the properties that these paths match are listed as hidden. Where an object
-    /// allows properties of any name, the names in `guesses` are tried.
+    /// Lists the hidden and the shown properties of this plan. With `only`, the tags in the schemas
+    /// are ignored, and just the properties that these paths match are listed as hidden. Where an
+    /// object allows properties of any name, the names in `guesses` are tried.
     pub(crate) fn list(
         &self,
         only: Option<&Paths>,
@@ -128,8 +128,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Lists the property `name`, which has the state `state`, of the object `owner` at `path`. Returns
-    /// the path of the property.
+    /// Lists the property `name`, which has the state `state`, of the object `owner` at `path`.
+    /// Returns the path of the property.
     fn property(
         &mut self,
         owner: &Key,

@@ -287,8 +287,9 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Adds to `parts` a node for the types that `type` names, and one for each type that is only implied
-    /// by its keywords. An implied type restricts values of that type, and lets all others pass.
+    /// Adds to `parts` a node for the types that `type` names, and one for each type that is only
+    /// implied by its keywords. An implied type restricts values of that type, and lets all others
+    /// pass.
     fn types(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         let read = |value: &'a Json| {
             let names = value.as_str().map(|name| vec![name]).or_else(|| value.as_strings())?;
@@ -344,7 +345,8 @@ impl<'a> Loader<'a> {
 
     fn string(&mut self, json: &'a Json) -> Loaded<Rules> {
         let source = self.get(json, "pattern", "a string", Json::as_str)?;
-        Ok(Rules::String { pattern: source.map(|source| self.pattern(source)).transpose()? })
+        let pattern = source.map(|source| self.pattern(source)).transpose()?;
+        Ok(Rules::String { pattern })
     }
 
     fn number(&self, json: &'a Json, is_integer: bool) -> Loaded<Rules> {
@@ -375,8 +377,8 @@ impl<'a> Loader<'a> {
                 continue;
             }
 
-            // In draft 4 `exclusiveMaximum` is a boolean that modifies `maximum`, which was loaded before
-            // it. The same holds for the minimum.
+            // In draft 4 `exclusiveMaximum` is a boolean that modifies `maximum`, which was loaded
+            // before it. The same holds for the minimum.
             if is_exclusive && self.draft == Draft::Four {
                 let is_set = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
                 if let Some(limit) = limits
@@ -432,13 +434,14 @@ impl<'a> Loader<'a> {
             tuple.push(self.schema(schema, "items")?);
         }
         let additional = self.additional(json, rest_keyword)?;
-        Ok(Rules::Array(Box::new(Array {
+        let array = Array {
             items: if has_items { self.child(json, "items")? } else { None },
-            tuple: schemas.map(|_| tuple),
+            tuple: if schemas.is_some() { Some(tuple) } else { None },
             rest: Rest { additional, unevaluated: self.modern_child(json, "unevaluatedItems")? },
             contains: if self.draft == Draft::Four { None } else { self.child(json, "contains")? },
             is_unique: self.get(json, "uniqueItems", "true or false", Json::as_bool)? == Some(true),
-        })))
+        };
+        Ok(Rules::Array(Box::new(array)))
     }
 
     /// Loads the keywords of an object: its properties, patterns and dependencies.

@@ -82,7 +82,8 @@ pub(crate) struct Buffers {
     path: Vec<u8>,
     /// The name of a property without its escapes.
     name: Vec<u8>,
-    /// A stack of states of the path matcher: one for the record, and one for each enclosing property.
+    /// A stack of states of the path matcher: one for the record, and one for each enclosing
+    /// property.
     paths: Vec<u64>,
 }
 
@@ -122,8 +123,8 @@ impl JsonPlan {
             run.value(self.root, 0)?;
         }
 
-        // If anything can be hidden, each record counts as changed. Otherwise the outcome would tell
-        // whether this record has a hidden property.
+        // If anything can be hidden, each record counts as changed. Otherwise the outcome would
+        // tell whether this record has a hidden property.
         let may_hide = self.has_tags || !paths.is_empty();
         let has_trailing_bytes = run.peek().is_some();
         Ok(Outcome {
@@ -198,9 +199,9 @@ impl<'a> Run<'a, '_> {
         self.rest.split_off(..length).ok_or(NOT_JSON)
     }
 
-    /// Returns the tag whose pseudonym replaces the next value, which is hidden. That is the first tag
-    /// without which the value would be shown. `is_on_path` says that a path hides it, and then no path
-    /// of another tag may match. Objects and arrays get no pseudonym.
+    /// Returns the tag whose pseudonym replaces the next value, which is hidden. That is the first
+    /// tag without which the value would be shown. `is_on_path` says that a path hides it, and then
+    /// no path of another tag may match. Objects and arrays get no pseudonym.
     fn pseudonym_tag(&mut self, state: &State, is_on_path: bool) -> Option<usize> {
         let is_only_cause = |tag: &usize| {
             let paths = &self.plan.without[*tag].paths;
@@ -243,8 +244,8 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
-    /// Reads the next value and copies it, without the hidden values within it. `state` is the index of
-    /// the plan's state for its position.
+    /// Reads the next value and copies it, without the hidden values within it. `state` is the
+    /// index of the plan's state for its position.
     fn value(&mut self, state: usize, depth: usize) -> Result<(), Misfit> {
         let plan = self.plan;
         let state = &plan.states[state];
@@ -294,7 +295,8 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
-    /// Reads an item of an array with the state `array`. Unless it is left out, appends it with a comma.
+    /// Reads an item of an array with the state `array`. Unless it is left out, appends it with a
+    /// comma.
     fn item(&mut self, array: &State, depth: usize) -> Result<(), Misfit> {
         let item_state = &self.plan.states[array.items];
         // Paths name only properties.
@@ -310,8 +312,8 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
-    /// Reads a property of an object with the state `owner`. Unless it is left out, appends it with a
-    /// comma: with its value, a pseudonym or a blank.
+    /// Reads a property of an object with the state `owner`. Unless it is left out, appends it with
+    /// a comma: with its value, a pseudonym or a blank.
     fn property(&mut self, owner: &State, depth: usize) -> Result<(), Misfit> {
         let plan = self.plan;
         let (quoted, has_escape) = self.string()?;
@@ -326,8 +328,8 @@ impl<'a> Run<'a, '_> {
             name = unescaped.as_slice();
         }
 
-        // Does a tagged path end at this property? Push a copy of the enclosing object's matcher state,
-        // and advance it by `.name`. It is popped at the end.
+        // Does a tagged path end at this property? Push a copy of the enclosing object's matcher
+        // state, and advance it by `.name`. It is popped at the end.
         let paths = &plan.matchers.paths;
         let outer_states = matcher_stack.len();
         let outer_path = path.len();
@@ -385,9 +387,10 @@ impl JsonPlan {
         name: &[u8],
         steps_left: &mut usize,
     ) -> Result<Option<(usize, bool)>, Misfit> {
-        let order =
-            |property: &Property| (property.name.len(), &*property.name).cmp(&(name.len(), name));
-        if let Ok(index) = owner.properties.binary_search_by(order) {
+        let position = owner.properties.binary_search_by(|property| {
+            (property.name.len(), &*property.name).cmp(&(name.len(), name))
+        });
+        if let Ok(index) = position {
             let property = &owner.properties[index];
             return Ok(property.state.map(|state| (state, property.is_required)));
         }

@@ -48,8 +48,8 @@ pub(super) struct JsonSchema {
 }
 
 impl JsonSchema {
-    /// Parses a JSON Schema and the documents that it refers to. Also keeps what a registry needs of the
-    /// text: its canonical form, its title and the names of its top-level properties.
+    /// Parses a JSON Schema and the documents that it refers to. Also keeps what a registry needs
+    /// of the text: its canonical form, its title and the names of its top-level properties.
     pub(super) fn parse(
         text: &str,
         references: &[Reference<'_>],

@@ -214,8 +214,8 @@ pub(super) fn key_of(value: &Value) -> String {
     key
 }
 
-/// Appends to `key` a text that is the same for all values that JSON Schema counts as equal: `1.0` is
-/// written as `1`, and the properties of an object are sorted.
+/// Appends to `key` a text that is the same for all values that JSON Schema counts as equal: `1.0`
+/// is written as `1`, and the properties of an object are sorted.
 fn write_key(value: &Value, key: &mut String) {
     match value {
         Value::Number(number) => match number.as_f64() {

@@ -52,8 +52,9 @@ impl<'a> Origins<'a> {
         self.schema(json, subject, name);
     }
 
-    /// Notes the definitions, the anchors and the parts within the schema `json`. `name` is a hash of
-    /// the keys that lead to it from the root, which is the same in each version that has it there.
+    /// Notes the definitions, the anchors and the parts within the schema `json`. `name` is a hash
+    /// of the keys that lead to it from the root, which is the same in each version that has it
+    /// there.
     fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
         for (key, value) in json.as_object().unwrap_or_default() {
             // Drafts spell this keyword differently, and a version may change its draft.

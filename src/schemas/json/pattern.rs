@@ -109,8 +109,8 @@ impl Patterns {
         let states = states(&tree.expr);
         let rereads = pieces.is_some() && !looks_once(&tree.expr);
 
-        // The memory that a pattern needs is not known beforehand, so try each limit in turn, and stop
-        // paying for attempts once the schema's budget is used up.
+        // The memory that a pattern needs is not known beforehand, so try each limit in turn, and
+        // stop paying for attempts once the schema's budget is used up.
         SIZES.into_iter().find_map(|size| {
             let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
             let pay =
@@ -160,7 +160,9 @@ fn states(root: &Expr) -> usize {
             Expr::Repeat { hi, .. } => *hi,
             _ => 1,
         };
-        to_visit.extend(expr.children_iter().map(|child| (child, times.saturating_mul(copies))));
+        for child in expr.children_iter() {
+            to_visit.push((child, times.saturating_mul(copies)));
+        }
     }
     count
 }

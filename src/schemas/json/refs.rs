@@ -103,8 +103,8 @@ impl<'a> Index<'a> {
         scope.uri
     }
 
-    /// Notes the `$id`, the anchors and the `$ref` of one value. Returns the scope of the values within
-    /// it: the base URI and the document against which their `$ref`s are resolved.
+    /// Notes the `$id`, the anchors and the `$ref` of one value. Returns the scope of the values
+    /// within it: the base URI and the document against which their `$ref`s are resolved.
     fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
         let mut scope = outer.clone();
         let draft = outer.top.1;
@@ -181,8 +181,10 @@ impl<'a> Index<'a> {
         pointer.split('/').skip(1).try_fold(top, |json, step| match json {
             Json::Array(items) => items.get(step.parse::<usize>().ok()?),
             Json::Object(entries) => {
-                let table = || entries.iter().map(|(key, value)| (key.as_str(), value)).collect();
-                let table = self.tables.entry(address(json)).or_insert_with(table);
+                // Index the object once, since many pointers may lead through it.
+                let table = self.tables.entry(address(json)).or_insert_with(|| {
+                    entries.iter().map(|(key, value)| (key.as_str(), value)).collect()
+                });
                 table.get(step.replace("~1", "/").replace("~0", "~").as_str()).copied()
             }
             _ => None,

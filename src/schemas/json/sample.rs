@@ -20,8 +20,8 @@ impl JsonSchema {
             Kind::Const(text) => serde_json::from_str(text).unwrap_or_default(),
             Kind::Enum(texts) => serde_json::from_str(texts.iter().min()?).unwrap_or_default(),
             Kind::Combined(Criterion::All, branches) => {
-                // The sample must fit all branches. Objects are merged. Otherwise the value of an `enum` or a
-                // `const` wins, or else the first that is not null.
+                // The sample must fit all branches. Objects are merged. Otherwise the value of an
+                // `enum` or a `const` wins, or else the first that is not null.
                 let mut whole = Value::Null;
                 for branch in branches {
                     let is_listed =
@@ -58,8 +58,11 @@ impl JsonSchema {
                         .properties
                         .iter()
                         .filter(|(name, _)| has_optional_parts || object.required.contains(*name));
-                    let fields = wanted.map(|(name, id)| Some((name.clone(), inner(*id)?)));
-                    fields.collect::<Option<Map<_, _>>>()?.into()
+                    let mut fields = Map::new();
+                    for (name, id) in wanted {
+                        fields.insert(name.clone(), inner(*id)?);
+                    }
+                    fields.into()
                 }
             },
             _ => Value::Null,

@@ -165,21 +165,19 @@ impl<'a> Numbering<'a> {
 }
 
 impl Graph {
-    /// Adds the nodes of one version: one for each schema object of `source`, and for those that it uses
-    /// in the documents that it refers to. `version` is its index among all sources.
+    /// Adds the nodes of one version: one for each schema object of `source`, and for those that it
+    /// uses in the documents that it refers to. `version` is its index among all sources.
     pub(crate) fn add(
         &mut self,
         version: usize,
         source: &Source<'_>,
         hidden: Hidden<'_>,
     ) -> Result<(), SchemaError> {
-        let read = |text| read_schema(text, Comments::Refused);
-        let root = read(source.text)?;
-        let references: Vec<_> = source
-            .references
-            .iter()
-            .map(|reference| Ok((reference.name, read(reference.text)?)))
-            .collect::<Result<_, SchemaError>>()?;
+        let root = read_schema(source.text, Comments::Refused)?;
+        let mut references = Vec::new();
+        for reference in &source.references {
+            references.push((reference.name, read_schema(reference.text, Comments::Refused)?));
+        }
         let mut index = Index::new((&root, Draft::detect(&root, Draft::Seven)), &references);
 
         // Name each definition, so that it can be recognized in other versions.
@@ -192,8 +190,8 @@ impl Graph {
 
         let base = self.nodes.len();
         let mut numbering = Numbering { base, ids: HashMap::new(), objects: Vec::new() };
-        // Start from the root and from all its definitions, since another version may refer to one that
-        // this version does not use.
+        // Start from the root and from all its definitions, since another version may refer to one
+        // that this version does not use.
         numbering.id(&root);
         for (definition, _) in &origins.named[first_own_definition..] {
             numbering.id(definition);
@@ -221,8 +219,9 @@ impl Graph {
         Ok(())
     }
 
-    /// Builds the node for the schema object `json`, and numbers the schemas that it leads to. If it is
-    /// unknown where a reference leads, the target may have a tag, so the node counts as tagged.
+    /// Builds the node for the schema object `json`, and numbers the schemas that it leads to. If
+    /// it is unknown where a reference leads, the target may have a tag, so the node counts as
+    /// tagged.
     fn node<'a>(
         &mut self,
         json: &'a Json,
@@ -239,7 +238,8 @@ impl Graph {
                     let id = numbering.id(target);
                     let (definition, steps) = origins.way_to(target);
                     node.same_value.push(id);
-                    // The target lies within a definition. `finish` looks for it in the other versions.
+                    // The target lies within a definition. `finish` looks for it in the other
+                    // versions.
                     if !steps.is_empty() {
                         self.parts.insert(id, (numbering.id(definition), steps));
                     }
@@ -293,7 +293,8 @@ impl Graph {
         self.matchers = Arc::new(Matchers { paths, patterns: std::mem::take(&mut self.patterns) });
         let parts = std::mem::take(&mut self.parts);
         let mut has_grown = true;
-        // Repeat until nothing changes, since the way to one part may lead through a `$ref` to another.
+        // Repeat until nothing changes, since the way to one part may lead through a `$ref` to
+        // another.
         while has_grown {
             has_grown = false;
             for (id, (definition, steps)) in &parts {
@@ -310,8 +311,8 @@ impl Graph {
         Ok(())
     }
 
-    /// Follows `steps` from the definition `from`, in all versions at once. Returns the schemas at the
-    /// end of the way, and whether a tag or a path hides any value on the way.
+    /// Follows `steps` from the definition `from`, in all versions at once. Returns the schemas at
+    /// the end of the way, and whether a tag or a path hides any value on the way.
     fn follow(
         &self,
         from: Id,
@@ -337,7 +338,8 @@ impl Graph {
         Ok((set, is_tagged))
     }
 
-    /// Returns the schemas that apply to the property `name` of an object to which those in `set` apply.
+    /// Returns the schemas that apply to the property `name` of an object to which those in `set`
+    /// apply.
     fn property_schemas(
         &self,
         set: &Set,
@@ -428,9 +430,9 @@ impl Graph {
         Ok(set)
     }
 
-    /// Compiles the plan for the records of `version`. `approval` is the topic's list of the fields that
-    /// may be shown. `without` has, for each tag with pseudonyms, the graph as it would be if that tag
-    /// were not hidden.
+    /// Compiles the plan for the records of `version`. `approval` is the topic's list of the fields
+    /// that may be shown. `without` has, for each tag with pseudonyms, the graph as it would be if
+    /// that tag were not hidden.
     pub(crate) fn plan(
         &self,
         version: usize,
@@ -451,7 +453,8 @@ impl Graph {
         compiler.state_index(Vec::new(), Approval::All)?;
         let root = compiler.state_index(vec![root], approval.clone())?;
 
-        // Compiling a state numbers those of its items and properties, which this loop reaches in turn.
+        // Compiling a state numbers those of its items and properties, which this loop reaches in
+        // turn.
         let mut states = Vec::new();
         let mut bytes = 0;
         while let Some((set, approval)) = compiler.states.values.get(states.len()).cloned() {
@@ -492,9 +495,9 @@ impl<'a> Compiler<'a> {
         ids.iter().any(|id| self.own.contains(id))
     }
 
-    /// Compiles the state for a value to which the schemas in `set` apply: whether it is hidden and what
-    /// replaces it, or else the states of its items and properties. `approval` is the part of the
-    /// topic's list of approved fields that applies to this value.
+    /// Compiles the state for a value to which the schemas in `set` apply: whether it is hidden and
+    /// what replaces it, or else the states of its items and properties. `approval` is the part of
+    /// the topic's list of approved fields that applies to this value.
     fn state(&mut self, set: &Set, approval: &Approval) -> Result<State, SchemaError> {
         let graph = self.graph;
         let own = self.own_nodes(set);
@@ -575,8 +578,8 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Appends the blank for a value to which the schemas in `set` apply: null if that is allowed, and
-    /// else an empty value. Returns whether the record's own version accepts that blank.
+    /// Appends the blank for a value to which the schemas in `set` apply: null if that is allowed,
+    /// and else an empty value. Returns whether the record's own version accepts that blank.
     fn put_empty(
         &mut self,
         set: &Set,

@@ -27,8 +27,8 @@ impl JsonSchema {
         self.shape_of(self.root, &mut Walk::new(has_meanings))
     }
 
-    /// Returns the type of the table column that holds values of the node `id`. A *meaning* is what a
-    /// value stands for beyond its JSON type, such as a date or a decimal.
+    /// Returns the type of the table column that holds values of the node `id`. A *meaning* is what
+    /// a value stands for beyond its JSON type, such as a date or a decimal.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
         // The values of an `enum` or a `const` are stored as JSON texts.
         let is_text = |key: &String| key.starts_with('"') || key == "null";
@@ -52,7 +52,8 @@ impl JsonSchema {
             _ => Ok(Shape::Json),
         })?;
 
-        // A `format` such as `date-time` describes a string. For a number it does not tell the unit.
+        // A `format` such as `date-time` describes a string. For a number it does not tell the
+        // unit.
         let has_no_unit =
             meaning == Some(Meaning::Instant(1)) && stored != Shape::Scalar(Scalar::String);
         Ok(walk.meant(if has_no_unit { None } else { meaning }, stored))

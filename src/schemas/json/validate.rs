@@ -81,7 +81,8 @@ impl Validator<'_> {
         }
 
         // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has covered. While
-        // a node with such a keyword is being checked, it is a watcher, and `evaluated` records coverage.
+        // a node with such a keyword is being checked, it is a watcher, and `evaluated` records
+        // coverage.
         let node = &self.schema.nodes[id];
         let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
         let start = self.evaluated.len();

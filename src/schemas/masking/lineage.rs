@@ -15,7 +15,8 @@ use super::Work;
 use super::paths::Paths;
 use crate::{Format, SchemaError};
 
-/// The position of a field in an [`Outline`]: the index of its record, and its index in that record.
+/// The position of a field in an [`Outline`]: the index of its record, and its index in that
+/// record.
 pub(crate) type Place = (usize, usize);
 
 /// The named types of a schema. The last one has no name, and one field that holds the whole value.
@@ -75,8 +76,8 @@ impl Outline {
 pub(crate) struct Traced {
     /// The hidden fields of each outline.
     pub(crate) places: Vec<HashSet<Place>>,
-    /// The *class* of each type of each outline: a number that the type shares with the same type in
-    /// the other outlines.
+    /// The *class* of each type of each outline: a number that the type shares with the same type
+    /// in the other outlines.
     pub(crate) classes: Vec<Vec<usize>>,
 }
 
@@ -126,8 +127,8 @@ struct Lineage<'a> {
 }
 
 impl<'a> Lineage<'a> {
-    /// Adds a record with its fields, and returns its number. `base` is the number of the first record
-    /// of its outline.
+    /// Adds a record with its fields, and returns its number. `base` is the number of the first
+    /// record of its outline.
     fn add(&mut self, record: &'a Record, base: usize) -> usize {
         let mut members = BTreeMap::new();
         for field in &record.fields {
@@ -148,8 +149,8 @@ impl<'a> Lineage<'a> {
         self.records.add()
     }
 
-    /// Joins the pending pairs, and those that follow from them, until none is left. Records go first,
-    /// so that `join_fields` does not take two types with the same name for a rename.
+    /// Joins the pending pairs, and those that follow from them, until none is left. Records go
+    /// first, so that `join_fields` does not take two types with the same name for a rename.
     fn join_pending(&mut self, work: &mut Work) -> Result<(), SchemaError> {
         loop {
             if let Some((a, b)) = self.same_records.pop() {
@@ -200,8 +201,8 @@ impl<'a> Lineage<'a> {
     }
 
     /// Given the types that one field has in two versions, finds which of them are the same. A type
-    /// that only one side has is assumed to be renamed, or moved to another namespace. A wrong guess
-    /// only hides more fields.
+    /// that only one side has is assumed to be renamed, or moved to another namespace. A wrong
+    /// guess only hides more fields.
     fn match_renamed_types(&mut self, first: &BTreeSet<usize>, second: &BTreeSet<usize>) {
         // For each name without its namespace: the types that only `first` has, and only `second`.
         let mut by_name: BTreeMap<_, [Vec<usize>; 2]> = BTreeMap::new();
@@ -302,8 +303,8 @@ fn join_versions<'a>(
     Ok(lineage)
 }
 
-/// Finds the hidden fields of each outline. A field is hidden if any version has a hidden tag on the
-/// field itself, on its record, or on an enum or fixed type of its values, or if one of `paths`
+/// Finds the hidden fields of each outline. A field is hidden if any version has a hidden tag on
+/// the field itself, on its record, or on an enum or fixed type of its values, or if one of `paths`
 /// names it. `subjects` has the format and the subject of each outline.
 pub(super) fn trace(
     outlines: &[Outline],

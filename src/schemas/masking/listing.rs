@@ -26,8 +26,8 @@ pub struct Listing {
 }
 
 impl Tagging {
-    /// Lists the hidden and the shown fields of one version, and the tag paths that match any of them.
-    /// `index` is the version's position among the sources, and `plan` its compiled plan.
+    /// Lists the hidden and the shown fields of one version, and the tag paths that match any of
+    /// them. `index` is the version's position among the sources, and `plan` its compiled plan.
     pub fn list(&self, index: usize, plan: &Plan) -> Result<Listing, SchemaError> {
         let outline = &self.outlines[index];
         let mut listing = Listing::default();
@@ -38,8 +38,8 @@ impl Tagging {
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
 
-        // Avro and Protobuf: move the shown fields out of `fields`, which keeps the hidden ones. For JSON
-        // the outline is empty.
+        // Avro and Protobuf: move the shown fields out of `fields`, which keeps the hidden ones.
+        // For JSON the outline is empty.
         let mut fields = outline.reachable();
         let clear = fields
             .extract_if(.., |(place, ..)| !self.traced.places[index].contains(place))
@@ -47,8 +47,8 @@ impl Tagging {
         listing.clear.extend(clear.map(|(place, ..)| full_name(&place)));
         listing.tagged.extend(fields.iter().map(|(place, ..)| full_name(place)));
 
-        // A JSON object may allow properties of any name. To see whether a path hides one of those, the
-        // names that occur in the paths are tried.
+        // A JSON object may allow properties of any name. To see whether a path hides one of those,
+        // the names that occur in the paths are tried.
         let parts = self.paths.iter().flat_map(|(_, path)| path.split('.'));
         let guesses = parts.filter(|part| !part.is_empty() && !part.contains(['$', '*'])).collect();
         match &plan.0 {

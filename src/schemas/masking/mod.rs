@@ -53,8 +53,8 @@ pub struct Source<'a> {
     pub format: Format,
     /// The text of the schema.
     pub text: &'a str,
-    /// The version's subject. It is empty for the subjects that the topic's records are written with,
-    /// which all count as one subject, and set for the subjects that these refer to.
+    /// The version's subject. It is empty for the subjects that the topic's records are written
+    /// with, which all count as one subject, and set for the subjects that these refer to.
     pub subject: &'a str,
     /// The references, as [`Schema::parse`] takes them.
     pub references: Vec<Reference<'a>>,
@@ -129,8 +129,9 @@ pub struct Tagging {
     graph: Graph,
     has_hidden: bool,
     bytes: usize,
-    /// For each tag with pseudonyms, the tagging as it would be if that tag were not hidden. A field
-    /// that is hidden here but not there is hidden by that tag alone, and so gets its pseudonyms.
+    /// For each tag with pseudonyms, the tagging as it would be if that tag were not hidden. A
+    /// field that is hidden here but not there is hidden by that tag alone, and so gets its
+    /// pseudonyms.
     without: Vec<Self>,
     approval: Approval,
 }
@@ -181,8 +182,9 @@ impl Tagging {
             lineage::trace(&outlines, &subjects, &Paths::new(&type_paths)?, &mut work)?;
 
         let mut json_paths = BTreeSet::new();
-        // If the subject has changed its format, only the name tells that two fields are the same. So
-        // each name that is hidden anywhere becomes the path `**.name`, and the search is repeated.
+        // If the subject has changed its format, only the name tells that two fields are the same.
+        // So each name that is hidden anywhere becomes the path `**.name`, and the search is
+        // repeated.
         if sources.iter().any(|source| source.format != sources[0].format) {
             let names = outlines.iter().zip(&traced.places).flat_map(|(outline, places)| {
                 places.iter().flat_map(|(owner, index)| &outline.0[*owner].fields[*index].names)
@@ -204,13 +206,15 @@ impl Tagging {
         let protobuf_versions = sources.iter().enumerate().filter(|(index, source)| {
             source.format == Format::Protobuf && !outlines[*index].0.is_empty()
         });
+        let files =
+            protobuf_versions.map(|(index, source)| (index, source.subject.is_empty())).collect();
+        let paths = paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect();
+        let has_hidden = graph.has_tags() || traced.places.iter().any(|places| !places.is_empty());
         Ok(Self {
             catalog: Catalog::new(&outlines, &traced),
-            files: protobuf_versions
-                .map(|(index, source)| (index, source.subject.is_empty()))
-                .collect(),
-            paths: paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect(),
-            has_hidden: graph.has_tags() || traced.places.iter().any(|places| !places.is_empty()),
+            files,
+            paths,
+            has_hidden,
             bytes: graph.bytes() + outlines.iter().map(Outline::bytes).sum::<usize>(),
             outlines,
             traced,
@@ -260,8 +264,8 @@ impl Tagging {
         self.bytes
     }
 
-    /// Compiles the plan that masks the records of one version. `index` is the position that `source`
-    /// had among the sources of [`Tagging::new`].
+    /// Compiles the plan that masks the records of one version. `index` is the position that
+    /// `source` had among the sources of [`Tagging::new`].
     pub fn plan(&self, index: usize, source: &Source<'_>) -> Result<Plan, SchemaError> {
         let places = &self.traced.places[index];
         let mut work = Work::new();

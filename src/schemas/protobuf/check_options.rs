@@ -113,8 +113,8 @@ fn options<'a>(
 ) -> Result<()> {
     let mut seen = HashSet::new();
     for Setting { name, is_extension, path, value } in settings {
-        // Find the declared type of the option. A custom option, in parentheses, is checked only if its
-        // declaration is known and it is set as a whole.
+        // Find the declared type of the option. A custom option, in parentheses, is checked only if
+        // its declaration is known and it is set as a whole.
         let (kind, is_repeated) = if *is_extension {
             let Some(declaration) = scope.resolve_extension(name) else { continue };
             if !path.is_empty() {

@@ -38,7 +38,8 @@ pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<I
         comparer.report("PACKAGE_CHANGED", "#/", &problem);
     }
 
-    // Compare the file's own messages, and then the pairs of referenced types that their fields add.
+    // Compare the file's own messages, and then the pairs of referenced types that their fields
+    // add.
     comparer.nested(packages, "#", files.map(|file| file.messages.as_slice()));
     while let Some(&pair) = comparer.pairs.get(comparer.current + 1) {
         comparer.current += 1;
@@ -227,7 +228,8 @@ impl<'a> Comparer<'a> {
         // Fields that a record could have together must not become mutually exclusive.
         for (oneof, members) in messages.reader.oneofs.iter().zip(messages.reader.oneof_members()) {
             let written = || members.iter().filter_map(|member| fields.writer.get(&member.number));
-            // Count the values that the writer can set at once: each field outside a oneof, and one per oneof.
+            // Count the values that the writer can set at once: each field outside a oneof, and one
+            // per oneof.
             let free = written().filter(|field| field.oneof.is_none()).count();
             let oneofs: HashSet<usize> = written().filter_map(|field| field.oneof).collect();
             if free + oneofs.len() > 1 {
@@ -277,8 +279,8 @@ impl<'a> Comparer<'a> {
         };
         let other_type = |advice: &str| differs(&type_text(writer), &type_text(reader), advice);
 
-        // Scalars of one wire family can be read as each other. A message has no family. `families` is for
-        // the values, the writer's first, and `keys` for the keys of maps.
+        // Scalars of one wire family can be read as each other. A message has no family. `families`
+        // is for the values, the writer's first, and `keys` for the keys of maps.
         let families = (wire_family(writer.kind), wire_family(reader.kind));
         let keys =
             Pair { writer, reader }.map(|shape| shape.key.map(Kind::Scalar).and_then(wire_family));
@@ -290,7 +292,8 @@ impl<'a> Comparer<'a> {
         } else if keys.writer != keys.reader || families.0 != families.1 {
             self.report("FIELD_SCALAR_KIND_CHANGED", path, &other_type(NEW_NUMBER));
         } else if let Some(scalar) = families.0 {
-            // Repeated numbers may be packed, which a single field cannot read. Strings and bytes never are.
+            // Repeated numbers may be packed, which a single field cannot read. Strings and bytes
+            // never are.
             if let (Some(from), Some(to)) = (fields.writer.label, fields.reader.label)
                 && from != to
                 && scalar != Scalar::Bytes

@@ -262,8 +262,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Reads a message in Protobuf's text format, from its opening bracket to `close`. If a key occurs
-    /// several times, its values are collected in a list.
+    /// Reads a message in Protobuf's text format, from its opening bracket to `close`. If a key
+    /// occurs several times, its values are collected in a list.
     fn map(&mut self, close: u8, depth: usize) -> Result<Literal> {
         self.position += 1;
         let mut entries: Vec<(String, Literal)> = Vec::new();

@@ -280,8 +280,12 @@ fn whole(value: &Value) -> Option<i128> {
         Value::String(text) => text.parse().ok(),
         _ => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
     };
-    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64;
-    exact.or_else(|| float(value).filter(is_whole).map(|number| number as i128))
+    if exact.is_some() {
+        return exact;
+    }
+    let number = float(value)?;
+    let is_whole = number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64;
+    is_whole.then_some(number as i128)
 }
 
 fn float(value: &Value) -> Option<f64> {
@@ -291,8 +295,10 @@ fn float(value: &Value) -> Option<f64> {
 
 /// Bytes in either alphabet of base64, with or without padding.
 fn base64(value: &Value) -> Result<Vec<u8>> {
-    let standard = |text: &str| text.trim_end_matches('=').replace('-', "+").replace('_', "/");
-    let bytes = value.as_str().and_then(|text| STANDARD_NO_PAD.decode(standard(text)).ok());
+    let bytes = value.as_str().and_then(|text| {
+        let standard = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
+        STANDARD_NO_PAD.decode(standard).ok()
+    });
     bytes.map_or_else(|| expected("bytes in base64", value), Ok)
 }
 

@@ -21,8 +21,8 @@ const TYPE_GROUP: i32 = 10;
 
 /// Converts a serialized `FileDescriptorProto`.
 pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
-    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the imports, 10
-    // and 11 the public and the weak ones, and 12 the syntax.
+    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the
+    // imports, 10 and 11 the public and the weak ones, and 12 the syntax.
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
@@ -88,8 +88,9 @@ fn each<T>(
 /// Reads a name, which may have dots. It is printed into a `.proto` text, so other characters are refused.
 fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
     let name = fields.text(number)?.unwrap_or_default();
-    let belongs = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'.';
-    if name.is_empty() || !name.bytes().all(belongs) {
+    let is_valid =
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'.');
+    if name.is_empty() || !is_valid {
         return invalid(format!("'{:.100}' is not a name", name.escape_default().to_string()));
     }
     Ok(name)
@@ -144,9 +145,10 @@ fn message(
 
 /// Turns the fields for which `is_group` is set back into proto2 groups.
 ///
-/// A descriptor declares the body of a group as a nested message, and a text within the field. Moving
-/// it there shifts the message indexes of those behind it, by which records name them. So a body moves
-/// only if no such message follows. Other groups get the option with which editions mark a group.
+/// A descriptor declares the body of a group as a nested message, and a text within the field.
+/// Moving it there shifts the message indexes of those behind it, by which records name them. So a
+/// body moves only if no such message follows. Other groups get the option with which editions mark
+/// a group.
 fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     let mut groups: Vec<&mut Field> = message
         .fields
@@ -185,8 +187,8 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
 /// Converts a field descriptor. Its default and its JSON name become options, as in a `.proto`
 /// text.
 fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
-    // The numbers are those of the fields of `FieldDescriptorProto`: 5 is the type, 6 its name, 7 the
-    // default, 8 the options, 9 the oneof, 10 the JSON name, and 17 `proto3_optional`.
+    // The numbers are those of the fields of `FieldDescriptorProto`: 5 is the type, 6 its name, 7
+    // the default, 8 the options, 9 the oneof, 10 the JSON name, and 17 `proto3_optional`.
     let kind = match fields.int(5).and_then(Scalar::from_type_number) {
         Some(scalar) => Type::Scalar(scalar),
         None => Type::Named(name(fields, 6)?),
@@ -209,7 +211,9 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
         };
         options.push(Setting::plain("default", default));
     }
-    options.extend(fields.text(10)?.map(|name| Setting::plain("json_name", Literal::Text(name))));
+    if let Some(json_name) = fields.text(10)? {
+        options.push(Setting::plain("json_name", Literal::Text(json_name)));
+    }
 
     // The oneof of a proto3 `optional` field is synthetic, and does not appear in a text.
     let is_optional = fields.flag(17);

@@ -209,16 +209,13 @@ impl Builder {
         let oneof = if parsed.proto3_optional() { None } else { parsed.oneof_index };
         let has_label = oneof.is_none() && !matches!(kind, Type::Map(..));
         let label = Label::from_descriptor(parsed.label, self.is_proto3, parsed.proto3_optional());
+        let written_options = take(&mut self.statement(path)?.options);
+        let options = field_options(written_options, &name, &kind, self.reading)?;
         Ok(Field {
             label: if has_label { label } else { None },
             number: parsed.number(),
             oneof: oneof.and_then(|index| usize::try_from(index).ok()),
-            options: field_options(
-                take(&mut self.statement(path)?.options),
-                &name,
-                &kind,
-                self.reading,
-            )?,
+            options,
             name,
             kind,
         })
@@ -290,10 +287,11 @@ impl Builder {
             let path = step(path, list, index);
             let mut constants = Vec::new();
             for (index, constant) in parsed.value.iter().enumerate() {
+                let options = take(&mut self.statement(&step(&path, 2, index))?.options);
                 constants.push(Constant {
                     name: constant.name().to_owned(),
                     number: constant.number(),
-                    options: take(&mut self.statement(&step(&path, 2, index))?.options),
+                    options,
                 });
             }
 

@@ -1,5 +1,5 @@
-//! Masks Protobuf records: drops the *hidden* fields, which have a tag such as `PII` that the reader
-//! may not see, and the fields that the schema lacks. [`crate::masking`] gives the overview.
+//! Masks Protobuf records: drops the *hidden* fields, which have a tag such as `PII` that the
+//! reader may not see, and the fields that the schema lacks. [`crate::masking`] gives the overview.
 //!
 //! A hidden field gets a *pseudonym* (a keyed hash) if its tag has those, and a *blank* (an empty
 //! value) if it is required. `tags` compiles the plan, which has a [`Layout`] for each message.
@@ -39,8 +39,8 @@ pub(super) struct Layout {
     pub(super) fields: Vec<(i32, Action)>,
     /// The numbers that any version of the message has, in order.
     pub(super) numbers: Vec<i32>,
-    /// The numbers under which a message declared beside this one hides something. They are dropped too
-    /// if the record has a number that no version has, since it may then be such a message.
+    /// The numbers under which a message declared beside this one hides something. They are dropped
+    /// too if the record has a number that no version has, since it may then be such a message.
     pub(super) suspects: BTreeSet<i32>,
     /// The hidden fields that are required, with empty values.
     pub(super) blank: Vec<u8>,
@@ -89,8 +89,8 @@ impl ProtobufPlan {
         Ok((*layout, payload.ok_or("its message indexes name no message of its schema")?))
     }
 
-    /// Copies the message in `payload` to `out`, without its hidden and its unknown fields. `layout` is
-    /// the index of that message's layout.
+    /// Copies the message in `payload` to `out`, without its hidden and its unknown fields.
+    /// `layout` is the index of that message's layout.
     pub(crate) fn run(
         &self,
         layout: usize,
@@ -196,8 +196,8 @@ impl Run<'_, '_> {
                     // The wire type that ends a group follows the one that starts it.
                     write_varint(field_key + 1, self.out.bytes);
                 }
-                // The wire type is wrong, which no compatible change of a schema causes. So another message was
-                // written, and any of its numbers may hold a hidden value.
+                // The wire type is wrong, which no compatible change of a schema causes. So another
+                // message was written, and any of its numbers may hold a hidden value.
                 (Action::Copy { .. } | Action::Enter(_), _) if plan.hides_any => {
                     return Err("a field has another wire type than its schema");
                 }
@@ -213,8 +213,8 @@ impl Run<'_, '_> {
         if layout.blank.is_empty() { Ok(()) } else { self.out.put_blank(&layout.blank) }
     }
 
-    /// Appends the field `number` with the pseudonym of its value `raw`, which has the type `kind`. `tag`
-    /// is the index of the tag whose key computes the pseudonym.
+    /// Appends the field `number` with the pseudonym of its value `raw`, which has the type `kind`.
+    /// `tag` is the index of the tag whose key computes the pseudonym.
     fn hash(&mut self, number: i32, tag: usize, kind: Scalar, raw: Raw<'_>) -> Result<(), Misfit> {
         let pseudonyms = &mut self.out.pseudonyms[tag];
         let mut pseudonym = |value: i128| pseudonyms.number(value).cast_unsigned();
@@ -251,8 +251,9 @@ impl Run<'_, '_> {
         self.out.put_blank(&[])
     }
 
-    /// Appends the masked form of a nested message, after its new length. The length takes the fewest
-    /// bytes possible, since padding would tell how long the message was with its hidden values.
+    /// Appends the masked form of a nested message, after its new length. The length takes the
+    /// fewest bytes possible, since padding would tell how long the message was with its hidden
+    /// values.
     fn with_length(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
         let start = self.out.bytes.len();
         // Most lengths take one byte.

@@ -112,7 +112,8 @@ impl ProtobufSchema {
 
         let canonical = print::file(&file, Extensions::Keep);
         let is_descriptor = descriptor(text).is_some();
-        // Confluent's registry may read these texts differently, so the source is kept to read it that way.
+        // Confluent's registry may read these texts differently, so the source is kept to read it
+        // that way.
         let may_differ =
             is_descriptor || !text.is_ascii() || text.contains('\\') || text.contains("weak");
         let source = may_differ.then(|| text.to_owned());
@@ -155,7 +156,8 @@ impl ProtobufSchema {
 
     pub(super) fn normalized_descriptor(&self) -> Option<String> {
         let file = read_descriptor(&to_descriptor::file(self), Strictness::Lenient, Reading::Exact);
-        Some(print::normalized(&self.normal_form(&Arc::new(file.ok()?))?))
+        let normal = self.normal_form(&Arc::new(file.ok()?))?;
+        Some(print::normalized(&normal))
     }
 
     /// Normalizes `file`, which is this schema's file or another parse of its text.

@@ -165,7 +165,10 @@ impl<'a> Scope<'a> {
     }
 
     pub(super) fn parent(self) -> Option<Self> {
-        (self.id.node != ROOT).then(|| self.at(Id { node: self.node().parent, ..self.id }))
+        if self.id.node == ROOT {
+            return None;
+        }
+        Some(self.at(Id { node: self.node().parent, ..self.id }))
     }
 
     /// The scope below this one with a name, which may have dots.

@@ -12,14 +12,15 @@ use super::tree::{
     Oneof, Range, Reserved, Service, Setting, Syntax, Type, camel_case,
 };
 
+fn sorted(paths: &[String]) -> Vec<String> {
+    let mut paths = paths.to_vec();
+    paths.sort_unstable();
+    paths.dedup();
+    paths
+}
+
 /// Returns the normal form of `file`, whose names are resolved from `package`.
 pub(super) fn file(file: &File, package: Scope<'_>) -> File {
-    let sorted = |paths: &[String]| {
-        let mut paths = paths.to_vec();
-        paths.sort_unstable();
-        paths.dedup();
-        paths
-    };
     File {
         syntax: file.syntax.filter(|syntax| *syntax == Syntax::Proto3),
         package: file.package.clone(),
@@ -44,7 +45,8 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
         declared.fields.iter().map(|declared_field| field(scope, declared_field)).collect();
     fields.sort_by_key(|field| field.number);
 
-    // Oneofs are sorted by their lowest field numbers, and each field gets the new index of its oneof.
+    // Oneofs are sorted by their lowest field numbers, and each field gets the new index of its
+    // oneof.
     let mut oneofs = Vec::new();
     let mut new_indexes = HashMap::new();
     for index in fields.iter_mut().filter_map(|field| field.oneof.as_mut()) {
@@ -58,10 +60,11 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
 
     let mut extension_ranges = Vec::new();
     for statement in &declared.extension_ranges {
-        extension_ranges.extend(statement.ranges.iter().map(|range| ExtensionRanges {
-            ranges: vec![Range::new(range.first, range.end())],
-            options: options(scope, &statement.options),
-        }));
+        for range in &statement.ranges {
+            let ranges = vec![Range::new(range.first, range.end())];
+            extension_ranges
+                .push(ExtensionRanges { ranges, options: options(scope, &statement.options) });
+        }
     }
     extension_ranges.sort_by_key(|statement| statement.ranges.first().copied());
 
@@ -138,23 +141,24 @@ fn extends(scope: Scope<'_>, declared: &[Extend]) -> Vec<Extend> {
 }
 
 fn enums(scope: Scope<'_>, declared: &[Arc<Enum>]) -> Vec<Arc<Enum>> {
-    let normal = |declared: &Arc<Enum>| {
-        let constant = |constant: &Constant| Constant {
-            name: constant.name.clone(),
-            number: constant.number,
-            options: options(scope, &constant.options),
-        };
-        let mut constants: Vec<Constant> = declared.constants.iter().map(constant).collect();
-        constants
-            .sort_by(|left, right| (left.number, &left.name).cmp(&(right.number, &right.name)));
-        Arc::new(Enum {
-            name: declared.name.clone(),
-            options: options(scope, &declared.options),
-            reserved: reserved(&declared.reserved),
-            constants,
-        })
-    };
-    declared.iter().map(normal).collect()
+    declared.iter().map(|declared| enumeration(scope, declared)).collect()
+}
+
+/// Normalizes an enum: sorts its constants by number, and aliases by name.
+fn enumeration(scope: Scope<'_>, declared: &Enum) -> Arc<Enum> {
+    let mut constants = Vec::new();
+    for constant in &declared.constants {
+        let options = options(scope, &constant.options);
+        constants.push(Constant { name: constant.name.clone(), number: constant.number, options });
+    }
+    constants.sort_by(|left, right| (left.number, &left.name).cmp(&(right.number, &right.name)));
+
+    Arc::new(Enum {
+        name: declared.name.clone(),
+        options: options(scope, &declared.options),
+        reserved: reserved(&declared.reserved),
+        constants,
+    })
 }
 
 fn service(scope: Scope<'_>, declared: &Service) -> Service {
@@ -162,21 +166,22 @@ fn service(scope: Scope<'_>, declared: &Service) -> Service {
         message: qualified(scope, &argument.message),
         is_stream: argument.is_stream,
     };
-    let method = |method: &Method| Method {
+    let methods = declared.methods.iter().map(|method| Method {
         name: method.name.clone(),
         request: argument(&method.request),
         response: argument(&method.response),
         options: options(scope, &method.options),
-    };
+    });
     Service {
         name: declared.name.clone(),
         options: options(scope, &declared.options),
-        methods: declared.methods.iter().map(method).collect(),
+        methods: methods.collect(),
     }
 }
 
-/// Normalizes a list of options, and sorts it by name. A custom option whose declaration is known gets
-/// its full name. Unless it is repeated, all the statements that set parts of it are merged into one.
+/// Normalizes a list of options, and sorts it by name. A custom option whose declaration is known
+/// gets its full name. Unless it is repeated, all the statements that set parts of it are merged
+/// into one.
 pub(super) fn options(scope: Scope<'_>, declared: &[Setting]) -> Vec<Setting> {
     let mut result = Vec::new();
     let mut parts: HashMap<String, (Scope<'_>, Vec<Literal>)> = HashMap::new();

@@ -56,7 +56,9 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
 
     let (message, meta) = owner.declarations();
     for (name, value) in read_entries(message, bytes)? {
-        options.extend(value.elements().iter().map(|value| Setting::plain(&name, value.clone())));
+        for element in value.elements() {
+            options.push(Setting::plain(&name, element.clone()));
+        }
     }
 
     if let Some(name) = meta {

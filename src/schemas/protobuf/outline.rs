@@ -120,8 +120,12 @@ impl Reader<'_> {
 
     /// At a closing brace, leaves out a oneof without fields, which other registries take. False for any other block.
     fn drop_empty_oneof(&mut self) -> bool {
-        let is_last = |block: &usize| block + 1 == self.outline.statements.len();
-        let Some(block) = self.open_oneof().filter(is_last) else { return false };
+        let Some(block) = self.open_oneof() else { return false };
+        let has_fields = block + 1 != self.outline.statements.len();
+        if has_fields {
+            return false;
+        }
+
         self.outline.skeleton.truncate(self.outline.statements[block].start);
         self.outline.statements.pop();
         self.blocks.pop();
@@ -176,7 +180,8 @@ impl Reader<'_> {
                 Some(byte) if is_word_byte(byte) => {
                     let word = self.cursor.word()?;
                     self.put(start, word);
-                    // Options in brackets follow the number of a field, a constant or an extension range.
+                    // Options in brackets follow the number of a field, a constant or an extension
+                    // range.
                     let is_number = byte.is_ascii_digit() || byte == b'-' || word == "max";
                     may_have_options = is_number && keyword != "reserved";
                     bytes += word.len();

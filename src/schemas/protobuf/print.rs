@@ -312,8 +312,8 @@ impl Printer {
         }
     }
 
-    /// Prints the value of an option. `Spelling::Former` prints it exactly as Confluent's registry does,
-    /// even where `protoc` would refuse the result.
+    /// Prints the value of an option. `Spelling::Former` prints it exactly as Confluent's registry
+    /// does, even where `protoc` would refuse the result.
     fn literal(&mut self, value: &Literal) {
         match value {
             // `protoc` refuses an integer of more than 64 bits, but takes it as a float.

@@ -70,8 +70,8 @@ impl Catalog {
                 outline.0.iter().enumerate().filter(|(_, record)| !record.is_leaf)
             {
                 let class = classes[owner];
-                // A tag on a message hides all its fields. An `Any` may hold any message, so it counts as
-                // tagged as soon as anything is hidden.
+                // A tag on a message hides all its fields. An `Any` may hold any message, so it
+                // counts as tagged as soon as anything is hidden.
                 if record.is_tagged || (has_hidden && record.names.iter().any(|name| name == ANY)) {
                     by_class.entry(class).or_default().is_opaque = true;
                     to_mark.push(class);
@@ -95,8 +95,8 @@ impl Catalog {
             }
         }
 
-        // Spread the mark from each class with a hidden field to the classes that contain it. `append`
-        // empties `holders`, so a recursive message ends the loop too.
+        // Spread the mark from each class with a hidden field to the classes that contain it.
+        // `append` empties `holders`, so a recursive message ends the loop too.
         while let Some(class) = to_mark.pop() {
             let class = by_class.entry(class).or_default();
             class.may_hide = true;
@@ -128,8 +128,8 @@ pub(super) struct Position {
     pub(super) message: usize,
     /// The other messages with hidden fields that these indexes may name.
     pub(super) rivals: Classes,
-    /// The field numbers of `message` under which a message declared beside it, in any version, may hide
-    /// something.
+    /// The field numbers of `message` under which a message declared beside it, in any version, may
+    /// hide something.
     pub(super) suspects: Vec<i32>,
     /// The position for each next index.
     pub(super) nested: Vec<usize>,
@@ -180,7 +180,8 @@ impl Readings<'_> {
 
     /// Looks at the messages that are declared directly within `outers`, and returns for each field
     /// number the classes that hide something under it. A class that is tagged as a whole is listed
-    /// under [`ALL_NUMBERS`]. `outers` has pairs of a version and the index of a message or file in it.
+    /// under [`ALL_NUMBERS`]. `outers` has pairs of a version and the index of a message or file in
+    /// it.
     fn hiders(
         &self,
         outers: &BTreeSet<(usize, usize)>,
@@ -208,15 +209,16 @@ impl Readings<'_> {
         Ok(hiders)
     }
 
-    /// Builds the tree of all lists of message indexes that a record of this version may have, breadth
-    /// first. The first position is the empty list, which stands for the file.
+    /// Builds the tree of all lists of message indexes that a record of this version may have,
+    /// breadth first. The first position is the empty list, which stands for the file.
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
         // The last entry of an outline stands for the file.
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);
         let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
 
-        // Each entry of the queue becomes the position with the same index. It has the message that the
-        // indexes name in this version, the messages that they may name in all peers, and the suspects.
+        // Each entry of the queue becomes the position with the same index. It has the message that
+        // the indexes name in this version, the messages that they may name in all peers, and the
+        // suspects.
         let mut queue = vec![(file(self.version).1, files, Vec::new())];
         let mut positions = Vec::new();
         while let Some((message, meant, suspects)) =
@@ -276,10 +278,11 @@ impl Readings<'_> {
         for &(version, outer) in outers {
             let outer = &self.outlines[version].0[outer];
             work.spend(8 + 8 * outer.implied)?;
-            let positions = index.saturating_sub(outer.implied)..=index;
-            messages.extend(
-                positions.filter_map(|position| Some((version, *declared(outer).get(position)?))),
-            );
+            for position in index.saturating_sub(outer.implied)..=index {
+                if let Some(message) = declared(outer).get(position) {
+                    messages.insert((version, *message));
+                }
+            }
         }
         Ok(messages)
     }

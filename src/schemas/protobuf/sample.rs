@@ -18,7 +18,8 @@ pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option
     let mut fields = Map::new();
     let mut oneofs = BTreeSet::new();
     for (index, column) in table.columns.iter().enumerate() {
-        // Only the first field of a oneof is set. Without optional parts only the required fields are.
+        // Only the first field of a oneof is set. Without optional parts only the required fields
+        // are.
         let is_wanted = has_optional_parts && column.oneof.is_none_or(|oneof| oneofs.insert(oneof));
         if !is_wanted && !table.required.contains(&index) {
             continue;

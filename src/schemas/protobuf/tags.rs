@@ -1,9 +1,9 @@
 //! Reads Confluent's tags in the options of a schema, and compiles the plan that `mask` runs.
 //!
 //! Masking removes from a record the *hidden* fields: those with a tag, such as `PII`, that the
-//! reader may not see. [`crate::masking`] gives the overview. A record's bytes may be another message
-//! than its prefix says. Such a message is a *rival* (see `readings`), and a field is also hidden if
-//! a rival hides its number.
+//! reader may not see. [`crate::masking`] gives the overview. A record's bytes may be another
+//! message than its prefix says. Such a message is a *rival* (see `readings`), and a field is also
+//! hidden if a rival hides its number.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -79,8 +79,8 @@ impl<'a> Messages<'a> {
         self.declared(package, &file.messages)
     }
 
-    /// Returns the full name of the node `index`, its fields, and the indexes of the messages declared
-    /// within it. Nodes that are met for the first time are numbered, to be visited later.
+    /// Returns the full name of the node `index`, its fields, and the indexes of the messages
+    /// declared within it. Nodes that are met for the first time are numbered, to be visited later.
     fn visit(&mut self, index: usize) -> (String, Vec<Slot<'a>>, Vec<usize>) {
         let (id, map_field) = self.nodes.values[index];
         let scope = self.root.at(id);
@@ -148,10 +148,10 @@ struct State {
 }
 
 impl ProtobufSchema {
-    /// Reduces this schema to its named types, their fields and their hidden tags, which is the form in
-    /// which versions are compared. First come the messages, each with an extra last field that holds
-    /// the messages declared within it. Then come the enums, and a last entry that holds the top-level
-    /// messages.
+    /// Reduces this schema to its named types, their fields and their hidden tags, which is the
+    /// form in which versions are compared. First come the messages, each with an extra last field
+    /// that holds the messages declared within it. Then come the enums, and a last entry that holds
+    /// the top-level messages.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
         let mut messages = Messages::new(self);
         let mut records = Vec::new();
@@ -184,9 +184,10 @@ impl ProtobufSchema {
             let implied = declared_fields
                 .filter(|field| matches!(field.kind, Type::Map(..) | Type::Group(_)))
                 .count();
+            let declarations = Field { holds: nested, ..Field::default() };
             records.push(Record {
                 names: vec![name],
-                fields: fields.chain([Field { holds: nested, ..Field::default() }]).collect(),
+                fields: fields.chain([declarations]).collect(),
                 is_tagged: message.is_some() && is_type_tagged(messages.root.at(id), hidden),
                 is_leaf: false,
                 implied,
@@ -196,7 +197,8 @@ impl ProtobufSchema {
             }
         }
 
-        // Add the top-level enums that no field uses too: a schema that imports this one may use them.
+        // Add the top-level enums that no field uses too: a schema that imports this one may use
+        // them.
         for declared in &self.file.enums {
             enums.number(self.package().child(&declared.name).id);
         }
@@ -210,8 +212,8 @@ impl ProtobufSchema {
         Outline(records)
     }
 
-    /// Compiles the plan that masks the records of this schema. It has a layout for each message, and
-    /// more for a message that occurs with different rivals or approved fields.
+    /// Compiles the plan that masks the records of this schema. It has a layout for each message,
+    /// and more for a message that occurs with different rivals or approved fields.
     ///
     /// `approval` is the topic's list of the fields that may be shown. `without` has, for each tag with
     /// pseudonyms, the readings as they would be if that tag were not hidden.
@@ -232,8 +234,9 @@ impl ProtobufSchema {
             |message| State { message, rivals: Classes::new(), approval: Approval::All };
         let mut states = Numbered::new((0..messages.len()).map(plain_state).collect());
 
-        // A record's prefix names its message by a list of indexes. Each possible list gets a layout.
-        // The first position is the empty list: it stands for the file, and its layout is only a filler.
+        // A record's prefix names its message by a list of indexes. Each possible list gets a
+        // layout. The first position is the empty list: it stands for the file, and its layout is
+        // only a filler.
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let mut positions = Vec::new();
         for (index, position) in readings.positions(work)?.into_iter().enumerate() {
@@ -261,8 +264,9 @@ impl ProtobufSchema {
             let scope = nodes.root.at(nodes.nodes.values[index].0);
             work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + state.approval.cost() / 16))?;
 
-            // A field that only a rival has is dropped as unknown. So with rivals every record counts as
-            // having hidden fields, or the outcome would tell whether such a field was set.
+            // A field that only a rival has is dropped as unknown. So with rivals every record
+            // counts as having hidden fields, or the outcome would tell whether such a field was
+            // set.
             let mut layout =
                 Layout { is_any: name == ANY, has_hidden: !rivals.is_empty(), ..Layout::default() };
             for (field, slot) in slots.iter().enumerate() {
@@ -301,9 +305,9 @@ impl ProtobufSchema {
     }
 }
 
-/// Decides what happens to the field `slot` of the message named `owner`. Returns `None` if the field
-/// is hidden and gets no pseudonym. For a field that holds a message, adds that message's state to
-/// `states`.
+/// Decides what happens to the field `slot` of the message named `owner`. Returns `None` if the
+/// field is hidden and gets no pseudonym. For a field that holds a message, adds that message's
+/// state to `states`.
 fn action(
     owner: &str,
     slot: &Slot<'_>,

@@ -55,9 +55,9 @@ impl Out {
     }
 }
 
-/// Serializes the schema's own file as a `FileDescriptorProto`. The numbers are those of its fields: 2
-/// is the package, 3 an import, 4 a message, 5 an enum, 6 a service, 7 an extension, 8 the options, 10
-/// the index of a public import, and 12 the syntax.
+/// Serializes the schema's own file as a `FileDescriptorProto`. The numbers are those of its
+/// fields: 2 is the package, 3 an import, 4 a message, 5 an enum, 6 a service, 7 an extension, 8
+/// the options, 10 the index of a public import, and 12 the syntax.
 pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     let file = &schema.file;
     let scope = schema.package();
@@ -117,9 +117,9 @@ struct Writer {
 }
 
 impl Writer {
-    /// Encodes a message as a `DescriptorProto`. The numbers are those of its fields: 2 is a field, 3 a
-    /// nested message, 4 an enum, 5 an extension range, 6 an extension, 7 the options, 8 a oneof, and 9 a
-    /// reserved range.
+    /// Encodes a message as a `DescriptorProto`. The numbers are those of its fields: 2 is a field,
+    /// 3 a nested message, 4 an enum, 5 an extension range, 6 an extension, 7 the options, 8 a
+    /// oneof, and 9 a reserved range.
     fn message(self, scope: Scope<'_>, message: &Message) -> Out {
         let mut out = Out::named(&message.name);
         let mut oneofs = Vec::new();
@@ -197,9 +197,9 @@ impl Writer {
             && scope.map_entry().is_none()
     }
 
-    /// Encodes a field as a `FieldDescriptorProto`, without its oneof. The numbers are those of its fields:
-    /// 3 is the number, 4 the label, 5 the type, 6 the type's name, 7 the default, 8 the options, 10 the
-    /// JSON name, and 17 `proto3_optional`.
+    /// Encodes a field as a `FieldDescriptorProto`, without its oneof. The numbers are those of its
+    /// fields: 3 is the number, 4 the label, 5 the type, 6 the type's name, 7 the default, 8 the
+    /// options, 10 the JSON name, and 17 `proto3_optional`.
     fn field(self, scope: Scope<'_>, field: &Field) -> Out {
         let mut out = Out::named(&field.name);
         out.int(3, field.number);

@@ -101,18 +101,20 @@ impl<'a> Input<'a> {
         Ok(Some((number, value)))
     }
 
+    fn little_endian(bytes: &[u8]) -> u64 {
+        bytes.iter().rev().fold(0, |bits, byte| (bits << 8) | u64::from(*byte))
+    }
+
     /// A value without a tag.
     pub(super) fn bare(&mut self, wire_type: u64) -> Result<Raw<'a>> {
-        let little_endian =
-            |bytes: &[u8]| bytes.iter().rev().fold(0, |bits, byte| (bits << 8) | u64::from(*byte));
         Ok(match wire_type {
             0 => Raw::Varint(self.varint()?),
-            1 => Raw::Fixed64(little_endian(self.take(8)?)),
+            1 => Raw::Fixed64(Self::little_endian(self.take(8)?)),
             2 => {
                 let length = self.varint()?;
                 Raw::Bytes(self.take(length)?)
             }
-            5 => Raw::Fixed32(little_endian(self.take(4)?) as u32),
+            5 => Raw::Fixed32(Self::little_endian(self.take(4)?) as u32),
             _ => return invalid(format!("no field can begin with the wire type {wire_type}")),
         })
     }
@@ -128,7 +130,8 @@ impl<'a> Input<'a> {
     /// Reads the content of the group `number`, whose start tag is consumed, and its end tag.
     fn group(&mut self, number: i32) -> Result<Raw<'a>> {
         let start = self.0;
-        // A group has no length, so its end is found by reading over its fields and its nested groups.
+        // A group has no length, so its end is found by reading over its fields and its nested
+        // groups.
         let mut open_groups = vec![number];
         loop {
             let length = start.len() - self.0.len();

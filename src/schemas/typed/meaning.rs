@@ -84,7 +84,8 @@ impl Meaning {
     pub(super) fn convert(self, stored: &Shape, cell: &Cell<'_>) -> Option<Cell<'static>> {
         use Cell::{Bytes, Items, Long, Null};
 
-        // A date becomes days since 1970, and a time microseconds. The other meanings return at once.
+        // A date becomes days since 1970, and a time microseconds. The other meanings return at
+        // once.
         let number = match (self, cell) {
             (Self::Base64, Bytes(text)) => return Some(Bytes(STANDARD.decode(text).ok()?.into())),
             (_, Null) => return Some(Null),
@@ -143,8 +144,9 @@ impl Meaning {
     }
 }
 
-/// Reads a decimal from `cell`, which has the shape `stored`: from its bytes, its text, or a struct with
-/// the members `value` and `scale`. The parameter `scale` applies to bytes that come without one.
+/// Reads a decimal from `cell`, which has the shape `stored`: from its bytes, its text, or a struct
+/// with the members `value` and `scale`. The parameter `scale` applies to bytes that come without
+/// one.
 fn decimal(stored: &Shape, cell: &Cell<'_>, scale: u32) -> Option<Decimal> {
     let from_bytes = |bytes: &[u8]| {
         Some(Decimal::new(if bytes.is_empty() { 0 } else { unscaled(bytes)? }, scale))

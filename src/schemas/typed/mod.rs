@@ -81,9 +81,9 @@ impl Shape {
         }
     }
 
-    /// Converts the values in `cell`, which has this shape, from their stored form to what they stand for,
-    /// such as a date from a string. A value that cannot be converted becomes null. The first such value
-    /// sets `flaw` to a message, which calls it `name`.
+    /// Converts the values in `cell`, which has this shape, from their stored form to what they
+    /// stand for, such as a date from a string. A value that cannot be converted becomes null. The
+    /// first such value sets `flaw` to a message, which calls it `name`.
     fn convert(&self, name: &str, cell: &mut Cell<'_>, flaw: &mut Option<String>) {
         match (self, cell) {
             (Self::Meant(meaning, stored), cell) => {
