@@ -1,8 +1,8 @@
 //! Finds the ways in which a version of a schema harms masking: it may reveal a masked field, empty
 //! an unmasked one, or make masked records invalid. Pure.
+//!
 //! Masking hides from a reader the fields with certain tags, such as `PII`. A field that is not
 //! masked is *in clear*.
-//!
 //!
 //! A registration is refused for the flaws that it would add, and `GET /masks/TOPIC` lists those that are there.
 
@@ -32,8 +32,8 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
     );
     let mut gone = Vec::from_iter(before.tagged.difference(&after.tagged));
 
-    // A masked field that reappears, still masked, under the same simple name has only moved with its
-    // renamed type. Such pairs cancel out.
+    // A masked field that reappears, still masked, under the same simple name has only moved with
+    // its renamed type. Such pairs cancel out.
     gone.retain(|old| {
         let moved = newly_masked.iter().position(|new| simple_name(new) == simple_name(old));
         if let Some(index) = moved {
@@ -52,11 +52,11 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
         }
     }
 
-    // Otherwise it may have been renamed, if more masked fields have gone than come, and a field with
-    // a new name is in clear.
+    // Otherwise it may have been renamed, if more masked fields have gone than come, and a field
+    // with a new name is in clear.
     let clear_before = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
-    let added =
-        Vec::from_iter(added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))));
+    let added: Vec<_> =
+        added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))).collect();
     let may_be_renamed = gone.len() > newly_masked.len() && !added.is_empty();
     if !is_latest || !may_be_renamed {
         return None;

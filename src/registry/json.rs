@@ -41,11 +41,12 @@ pub(super) fn text(object: &Object, name: &str) -> Result<Option<String>, Fault>
 }
 
 pub(super) fn number(object: &Object, name: &str) -> Result<Option<i32>, Fault> {
-    let read = |value: &Value| match value {
+    let Some(value) = field(object, name) else { return Ok(None) };
+    let number = match value {
         Value::String(text) => text.trim().parse().ok(),
-        _ => i32::try_from(value.as_i64()?).ok(),
+        _ => value.as_i64().and_then(|number| i32::try_from(number).ok()),
     };
-    field(object, name).map(|value| read(value).ok_or_else(|| wrong(name, "a number"))).transpose()
+    number.map(Some).ok_or_else(|| wrong(name, "a number"))
 }
 
 pub(super) fn flag(object: &Object, name: &str) -> Result<Option<bool>, Fault> {
@@ -68,10 +69,8 @@ fn list<'a>(object: &'a Object, name: &str) -> Result<&'a [Value], Fault> {
 }
 
 pub(super) fn objects<'a>(object: &'a Object, name: &str) -> Result<Vec<&'a Object>, Fault> {
-    list(object, name)?
-        .iter()
-        .map(|value| value.as_object().ok_or_else(|| wrong(name, "a list of objects")))
-        .collect()
+    let objects: Option<Vec<_>> = list(object, name)?.iter().map(Value::as_object).collect();
+    objects.ok_or_else(|| wrong(name, "a list of objects"))
 }
 
 pub(super) fn text_set(object: &Object, name: &str) -> Result<BTreeSet<String>, Fault> {

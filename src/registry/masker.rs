@@ -1,9 +1,10 @@
 //! Masks the values of one topic for one reader, and finds the keys that this reader may not see.
 //!
-//! Masking removes the *hidden* fields of a record: those with a tag, such as `PII`, that the reader
-//! may not see. A *plan* does that for one schema. A *frame* is the schema id of a key or a value,
-//! from its prefix or from a header, and its *holders* are the versions that have this id. If a
-//! value cannot be masked safely it is *emptied*, or *withheld* if its schema may still arrive.
+//! Masking removes the *hidden* fields of a record: those with a tag, such as `PII`, that the
+//! reader may not see. A *plan* does that for one schema. A *frame* is the schema id of a key or a
+//! value, from its prefix or from a header, and its *holders* are the versions that have this id.
+//! If a value cannot be masked safely it is *emptied*, or *withheld* if its schema may still
+//! arrive.
 //!
 //! A schema id can be ambiguous: several contexts may use the number, and a record may have an id
 //! both in a header and in front of its data. So a value is served only if all schemas that it may
@@ -100,9 +101,9 @@ impl MeaningCache<'_> {
         }
     }
 
-    /// Finds the plans for the schema id of `frame` under the topic's subjects, caches them, and returns
-    /// their index in `meanings`. `bytes` is the header or the data that begins with the id. An id that
-    /// these subjects lack is cached too, with the reason.
+    /// Finds the plans for the schema id of `frame` under the topic's subjects, caches them, and
+    /// returns their index in `meanings`. `bytes` is the header or the data that begins with the
+    /// id. An id that these subjects lack is cached too, with the reason.
     fn learn(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
         let side = self.side;
         let meaning = match side.version(frame) {
@@ -114,9 +115,9 @@ impl MeaningCache<'_> {
             },
             Err((why, is_missed)) => {
                 let mut prefix = bytes[..id_length(frame)].to_vec();
-                // If subjects are named after records, the same id may be right for another message of a
-                // Protobuf file. So the failure is cached only for these message indexes. The index -1
-                // stands for indexes that cannot be read.
+                // If subjects are named after records, the same id may be right for another message
+                // of a Protobuf file. So the failure is cached only for these message indexes. The
+                // index -1 stands for indexes that cannot be read.
                 if side.strategy() != Strategy::Topic
                     && side.holders(frame).iter().any(|holder| holder.content.kind == "PROTOBUF")
                 {
@@ -281,7 +282,8 @@ impl<'a> Masker<'a> {
             }
         };
 
-        // Mask by the first plan that the data fit. Afterwards `plans` has those that were not tried.
+        // Mask by the first plan that the data fit. Afterwards `plans` has those that were not
+        // tried.
         let start = out.len();
         let mut result = Err(AMBIGUOUS);
         while let (Err(_), [plan, others @ ..]) = (result, plans) {
@@ -338,8 +340,8 @@ impl<'a> Masker<'a> {
             return false;
         }
 
-        // A plan of Protobuf or JSON covers the tags of all related versions. So unlike Avro's, it can
-        // give another result only if the two headers name different Protobuf messages.
+        // A plan of Protobuf or JSON covers the tags of all related versions. So unlike Avro's, it
+        // can give another result only if the two headers name different Protobuf messages.
         let message_indexes =
             |frame: Frame<'_>| frame.payload(Format::Protobuf).ok().map(|(indexes, _)| indexes);
         let may_differ = |plan: &&Arc<Plan>| {
@@ -376,9 +378,9 @@ impl<'a> Masker<'a> {
         let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
         let side = self.keys.side;
 
-        // Many keys are numbers or hashes, and some of these begin like a schema id by chance. An unknown
-        // id without a header is taken for such a key if the key has the 8 bytes of a long, or if the id
-        // is far from those in use and the topic has no subject for keys.
+        // Many keys are numbers or hashes, and some of these begin like a schema id by chance. An
+        // unknown id without a header is taken for such a key if the key has the 8 bytes of a long,
+        // or if the id is far from those in use and the topic has no subject for keys.
         let expects_schema = || header.is_some() || side.has_own_subject();
         if side.holders(&frame).is_empty() {
             let id_max = side.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
@@ -390,8 +392,8 @@ impl<'a> Masker<'a> {
         }
 
         let meaning = self.keys.get(&frame, header.unwrap_or(data));
-        // Make the reader wait if the key's schema may still arrive. A wait for a mirror's schema sync
-        // always ends, so during the sync it is enough that the key looks as if it had an id.
+        // Make the reader wait if the key's schema may still arrive. A wait for a mirror's schema
+        // sync always ends, so during the sync it is enough that the key looks as if it had an id.
         let is_syncing = side.origin.is_some_and(|origin| origin.progress == Progress::Syncing);
         // Whether the id is registered under this topic's subjects.
         let is_own_id = meaning.foreign.is_none();
@@ -405,7 +407,8 @@ impl<'a> Masker<'a> {
             return true;
         }
 
-        // If the key certainly has a schema but fits no plan, it is hidden if that schema may hide anything.
+        // If the key certainly has a schema but fits no plan, it is hidden if that schema may hide
+        // anything.
         let is_certain = is_own_id || header.is_some();
         let verdict =
             self.runner.key_has_hidden(meaning.plans(side, &frame), header, data, is_certain);

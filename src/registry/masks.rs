@@ -84,8 +84,9 @@ type LazyPlan = OnceLock<Result<Arc<Plan>, Unusable>>;
 
 impl Masks {
     /// Returns the family of `subjects` as they are in `state`, from the cache unless one of its
-    /// subjects has changed. `hidden` has the tags that the reader may not see, `pseudonyms` those whose
-    /// values are replaced by hashes, and `approval` the topic's list of the fields that may be shown.
+    /// subjects has changed. `hidden` has the tags that the reader may not see, `pseudonyms` those
+    /// whose values are replaced by hashes, and `approval` the topic's list of the fields that may
+    /// be shown.
     pub(super) fn family(
         &self,
         state: &State,
@@ -249,9 +250,9 @@ impl Family {
         Ok(Analysis { tagging, versions })
     }
 
-    /// Finds the fields with a `hidden` tag in all versions of the family. A version whose references
-    /// cannot be resolved is left out, unless its text may have such a tag: then this fails, since
-    /// showing its fields would be unsafe.
+    /// Finds the fields with a `hidden` tag in all versions of the family. A version whose
+    /// references cannot be resolved is left out, unless its text may have such a tag: then this
+    /// fails, since showing its fields would be unsafe.
     fn find_tags(&self, state: &State, hidden: Hidden<'_>) -> Result<Analysis, String> {
         let members: Vec<_> = self.versions().collect();
         if members.len() > VERSIONS_MAX {
@@ -265,7 +266,8 @@ impl Family {
         let mut versions = Vec::new();
         let mut reference_count = 0;
         for version in members {
-            // Besides the tags in its text, a version's metadata can give tags to fields by their paths.
+            // Besides the tags in its text, a version's metadata can give tags to fields by their
+            // paths.
             for (path, tags) in version.content.metadata.iter().flat_map(|metadata| &metadata.tags)
             {
                 if tags.iter().any(|tag| hidden.has(tag)) {
@@ -322,17 +324,29 @@ impl Family {
         }
     }
 
-    /// The plan for one of the family's versions.
+    /// Returns the plan for one of the family's versions, which is compiled when it is first
+    /// needed.
     pub(super) fn plan(&self, state: &State, version: &Version) -> Result<Arc<Plan>, Unusable> {
         let (Analysis { tagging, versions }, index) = self.locate(state, version)?;
-        let compile = || {
-            let plan = tagging
-                .plan(index, &self.source(state, version)?)
-                .map_err(|error| format!("its schema cannot be masked: {error}"))?;
-            self.bytes.fetch_add(plan.bytes(), Ordering::Relaxed);
-            Ok(Arc::new(plan))
-        };
-        versions[index].1.get_or_init(|| compile().map_err(Unusable::Never)).clone()
+        let (_, plan) = &versions[index];
+        plan.get_or_init(|| self.compile(tagging, index, state, version).map_err(Unusable::Never))
+            .clone()
+    }
+
+    /// Compiles the plan of `version`, which has the position `index` in `tagging`, and counts its
+    /// memory.
+    fn compile(
+        &self,
+        tagging: &Tagging,
+        index: usize,
+        state: &State,
+        version: &Version,
+    ) -> Result<Arc<Plan>, String> {
+        let plan = tagging
+            .plan(index, &self.source(state, version)?)
+            .map_err(|error| format!("its schema cannot be masked: {error}"))?;
+        self.bytes.fetch_add(plan.bytes(), Ordering::Relaxed);
+        Ok(Arc::new(plan))
     }
 
     /// The fields that the plan of a version hides.

@@ -34,9 +34,9 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Collects the schemas that `content` references, directly or not, each after those that it uses
-    /// itself. `referrer` is the subject of `content`. Fails for a cycle, and for a reference that is
-    /// missing or that the client may not read.
+    /// Collects the schemas that `content` references, directly or not, each after those that it
+    /// uses itself. `referrer` is the subject of `content`. Fails for a cycle, and for a reference
+    /// that is missing or that the client may not read.
     fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
         for reference in &content.references {
             let subject = reference.subject_from(referrer);
@@ -258,8 +258,9 @@ impl Draft {
         self
     }
 
-    /// Returns the first of `versions` that has this schema, with the same metadata and rules. Texts are
-    /// compared first, so that stored schemas are parsed only if none has the very same text.
+    /// Returns the first of `versions` that has this schema, with the same metadata and rules.
+    /// Texts are compared first, so that stored schemas are parsed only if none has the very same
+    /// text.
     pub(super) fn find<'a>(
         &self,
         scope: Scope<'_>,
@@ -296,8 +297,8 @@ impl Draft {
         })
     }
 
-    /// Returns the first of `versions` that equals this schema once both are normalized, which sorts keys
-    /// and fields. The order of the references does not matter.
+    /// Returns the first of `versions` that equals this schema once both are normalized, which
+    /// sorts keys and fields. The order of the references does not matter.
     pub(super) fn find_normalized<'a>(
         &self,
         scope: Scope<'_>,
@@ -323,8 +324,8 @@ impl Draft {
             return matching;
         }
 
-        // A Protobuf descriptor lacks custom options. So it also matches a stored text that has the same
-        // descriptor.
+        // A Protobuf descriptor lacks custom options. So it also matches a stored text that has the
+        // same descriptor.
         let sent_hash = hash(&self.schema.normalized_descriptor()?);
         candidates().find(|version| descriptor_hash(scope, version) == Some(sent_hash))
     }

@@ -1,8 +1,8 @@
 //! The schemas with which a key or a value may have been written, given its id.
 //!
-//! Masking hides from a reader the fields with certain tags, such as `PII`, so it must know a record's
-//! schema for sure. A *plan* masks the records of one schema, and a *family* is the set of versions
-//! whose tags count for each other.
+//! Masking hides from a reader the fields with certain tags, such as `PII`, so it must know a
+//! record's schema for sure. A *plan* masks the records of one schema, and a *family* is the set of
+//! versions whose tags count for each other.
 //!
 //! A value is shown only if its schema is registered under the subject that the topic's name strategy gives. Otherwise
 //! the id of any untagged schema would lift the mask. Even then the id may have other meanings: each context counts its
@@ -128,31 +128,39 @@ impl<'a> Side<'a> {
     pub(super) fn meanings(&self, version: &'a Version) -> Vec<&'a Version> {
         let own_subject = self.own_subject();
         let prefix = self.prefix();
-        let is_rival = |other: &&Version| {
+        let mut meanings = vec![version];
+        for other in self.state.with_id(version.id) {
             let (context, bare) = names::split(&other.subject);
-            let is_of_topic = || match &prefix {
-                Some(prefix) => {
-                    names_record(bare, prefix) && self.family(&[other]).may_hide(self.state)
-                }
-                None => {
-                    bare == own_subject
-                        || *other.subject
-                            == self.state.unaliased(names::join(context, &own_subject))
-                }
-            };
-            ![version.context(), names::TAGS].contains(&context)
-                && context.starts_with(self.context())
-                && (bare == names::split(&version.subject).1 || is_of_topic())
-        };
+            let is_other_context = ![version.context(), names::TAGS].contains(&context)
+                && context.starts_with(self.context());
+            if !is_other_context {
+                continue;
+            }
 
-        let others = self.state.with_id(version.id).iter().map(|other| &**other);
-        [version].into_iter().chain(others.filter(is_rival)).collect()
+            // It counts if its subject has the same name, or is one that this topic would use
+            // there.
+            let is_rival = bare == names::split(&version.subject).1
+                || match &prefix {
+                    Some(prefix) => {
+                        names_record(bare, prefix) && self.family(&[other]).may_hide(self.state)
+                    }
+                    None => {
+                        bare == own_subject
+                            || *other.subject
+                                == self.state.unaliased(names::join(context, &own_subject))
+                    }
+                };
+            if is_rival {
+                meanings.push(other);
+            }
+        }
+        meanings
     }
 
-    /// Returns the family whose tags apply to records of `versions`. It has their subjects, the subjects
-    /// related to these (see `relatives`), and the subjects of the same names in the contexts that only
-    /// add tags. The topic's own subject always belongs to it, so that neither an alias nor another name
-    /// strategy can escape its tags.
+    /// Returns the family whose tags apply to records of `versions`. It has their subjects, the
+    /// subjects related to these (see `relatives`), and the subjects of the same names in the
+    /// contexts that only add tags. The topic's own subject always belongs to it, so that neither
+    /// an alias nor another name strategy can escape its tags.
     pub(super) fn family(&self, versions: &[&Version]) -> Arc<Family> {
         let own_subject = self.own_subject();
         let mut subjects = BTreeSet::from([self.state.unaliased(own_subject.clone()), own_subject]);
@@ -165,8 +173,8 @@ impl<'a> Side<'a> {
             }
         }
 
-        // A subject gets more tags from its namesake in the context for tags: in this registry's, and in
-        // the one that was copied from a mirror's source.
+        // A subject gets more tags from its namesake in the context for tags: in this registry's,
+        // and in the one that was copied from a mirror's source.
         let source_tags = format!("{}{}", self.context(), names::TAGS);
         let mut added = Vec::new();
         for subject in &subjects {
@@ -192,8 +200,9 @@ impl<'a> Side<'a> {
         self.masks.family(self.state, subjects, self.topic.hidden, pseudonyms, approval)
     }
 
-    /// Returns the plans for data that name `version` by `id`. The plan of `version` comes first. The
-    /// same number may mean other schemas in other contexts, and those that may mask differently follow.
+    /// Returns the plans for data that name `version` by `id`. The plan of `version` comes first.
+    /// The same number may mean other schemas in other contexts, and those that may mask
+    /// differently follow.
     pub(super) fn plans(&self, id: SchemaId, version: &'a Version) -> Plans {
         let meanings = self.meanings(version);
         let family = self.family(&meanings);
@@ -242,10 +251,10 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Checks that a record which a mirror has copied from another cluster can be masked with the schemas
-    /// of this registry. Its id was assigned by the source's registry. So this fails unless the id means
-    /// `version` there too, and no schema that may add tags to `family` is missing here. `version` is
-    /// `None` for a guid, which means the same schema everywhere.
+    /// Checks that a record which a mirror has copied from another cluster can be masked with the
+    /// schemas of this registry. Its id was assigned by the source's registry. So this fails unless
+    /// the id means `version` there too, and no schema that may add tags to `family` is missing
+    /// here. `version` is `None` for a guid, which means the same schema everywhere.
     pub(super) fn check_origin(
         &self,
         version: Option<&Version>,
@@ -269,7 +278,8 @@ impl<'a> Side<'a> {
         for missing in &comparison.missing {
             let id = missing.id;
             let subject = &missing.subject;
-            // A missing version matters if it gives the record's id another meaning, or may add tags.
+            // A missing version matters if it gives the record's id another meaning, or may add
+            // tags.
             let is_rival = |local: &Version| {
                 local.id == id
                     && local.context() == names::context_of(subject)

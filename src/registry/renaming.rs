@@ -56,8 +56,8 @@ impl State {
             names::join(&nested_context(names::context_of(subject)), names::split(subject).1)
         };
 
-        // Choose what to copy. `copied` has the old and the new name of each subject. `shared` has the
-        // subjects that belong to no topic: they move into the context, but keep their names.
+        // Choose what to copy. `copied` has the old and the new name of each subject. `shared` has
+        // the subjects that belong to no topic: they move into the context, but keep their names.
         let mut renamed = Self::default();
         let mut copied = BTreeSet::new();
         let mut shared = Vec::new();

@@ -130,16 +130,20 @@ impl Target {
         items: I,
         limit_max: usize,
     ) -> Result<impl Iterator<Item = I::Item> + use<I>, Fault> {
-        let number = |name| match self.value(name).map(str::parse::<i64>) {
+        let limit = self.count_parameter("limit")?;
+        let limit = if (1..limit_max).contains(&limit) { limit } else { limit_max };
+        Ok(items.skip(self.count_parameter("offset")?).take(limit))
+    }
+
+    /// The numeric parameter `name`, or 0 if it is missing or negative.
+    fn count_parameter(&self, name: &'static str) -> Result<usize, Fault> {
+        match self.value(name).map(str::parse::<i64>) {
             Some(Err(_)) => {
                 Err(Fault::malformed(format!("The parameter '{name}' must be a number")))
             }
             Some(Ok(number)) => Ok(usize::try_from(number).unwrap_or(0)),
             None => Ok(0),
-        };
-        let limit = number("limit")?;
-        let limit = if (1..limit_max).contains(&limit) { limit } else { limit_max };
-        Ok(items.skip(number("offset")?).take(limit))
+        }
     }
 }
 

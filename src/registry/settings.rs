@@ -86,10 +86,12 @@ impl Settings {
     /// Takes the missing fields from the settings of a wider scope. An alias is never inherited.
     pub(super) fn inherit(&mut self, wider: &Self) {
         let has_validate_new = VALIDATE_NEW.iter().any(|name| self.0.contains_key(*name));
-        let is_kept_out =
-            |name: &str| name == "alias" || (has_validate_new && VALIDATE_NEW.contains(&name));
-        for (name, value) in wider.0.iter().filter(|(name, _)| !is_kept_out(name)) {
-            self.0.entry(name).or_insert_with(|| value.clone());
+        for (name, value) in &wider.0 {
+            // The names in `VALIDATE_NEW` are one setting, so either one here overrides both there.
+            let is_overridden = has_validate_new && VALIDATE_NEW.contains(&name.as_str());
+            if name != "alias" && !is_overridden {
+                self.0.entry(name).or_insert_with(|| value.clone());
+            }
         }
     }
 
@@ -105,8 +107,11 @@ impl Settings {
 
     /// The settings as the JSON response to a PUT.
     pub(super) fn as_sent(&self) -> Value {
-        let sent = |name: &str| if name == LEVEL { LEVEL_SENT } else { name }.to_owned();
-        Value::Object(self.0.iter().map(|(name, value)| (sent(name), value.clone())).collect())
+        let fields = self.0.iter().map(|(name, value)| {
+            let name = if name == LEVEL { LEVEL_SENT } else { name };
+            (name.to_owned(), value.clone())
+        });
+        Value::Object(fields.collect())
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {

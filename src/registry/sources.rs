@@ -96,9 +96,9 @@ impl Comparison {
 }
 
 impl State {
-    /// Lists the versions of this registry, which is that of the source `cluster`, that the registry
-    /// `other` lacks. Returns the request that stores this list in `other`, or `None` if `other` has the
-    /// same list already.
+    /// Lists the versions of this registry, which is that of the source `cluster`, that the
+    /// registry `other` lacks. Returns the request that stores this list in `other`, or `None` if
+    /// `other` has the same list already.
     pub fn comparison_for(&self, other: &Self, cluster: &str) -> Option<Request> {
         let referenced: BTreeSet<_> =
             self.all()

@@ -122,7 +122,8 @@ impl State {
         let weight = json::weight(&value) + 4 * raw.len();
         self.set(&key, value, timestamp)?;
 
-        // Account for the memory of the records that stay in the state, less that of the replaced one.
+        // Account for the memory of the records that stay in the state, less that of the replaced
+        // one.
         if matches!(
             key,
             Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_) | Key::Comparison(_)
@@ -188,9 +189,9 @@ impl State {
 
     /// Applies a tombstone whose key is serialized as `raw`.
     ///
-    /// Other registries serialize the same key in other ways, its *spellings*, and compaction compares
-    /// bytes. So if the topic still has records in other spellings, the key is noted in `leftovers`,
-    /// and needs a tombstone for each.
+    /// Other registries serialize the same key in other ways, its *spellings*, and compaction
+    /// compares bytes. So if the topic still has records in other spellings, the key is noted in
+    /// `leftovers`, and needs a tombstone for each.
     fn remove(&mut self, key: &Key, raw: &[u8]) {
         match key {
             Key::Schema(subject, number) => self.forget(subject, *number),
@@ -272,10 +273,8 @@ impl State {
     /// The records that set `key` to this value, or delete it. Tombstones for its other serialized forms come first,
     /// because readers compare parsed keys and take the last record.
     pub(super) fn records_for(&self, key: &Key, value: Option<Value>) -> Vec<Record> {
-        let value = value.map(|value| Record {
-            key: key.to_bytes(),
-            value: Some(value.to_string().into_bytes()),
-        });
+        let bytes = value.map(|value| value.to_string().into_bytes());
+        let value = bytes.map(|bytes| Record { key: key.to_bytes(), value: Some(bytes) });
         let is_replaced = |raw: &[u8]| value.as_ref().is_some_and(|record| record.key == raw);
         let other_spellings =
             self.spellings.get(key).into_iter().flatten().filter(|raw| !is_replaced(raw));

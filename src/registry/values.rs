@@ -66,8 +66,8 @@ impl<'a> TopicSchemas<'a> {
         (newest.content.kind == "JSON").then(|| self.parse(newest, false))
     }
 
-    /// Finds and parses the schema that `frame` names. It must be registered under a subject of this
-    /// topic by one of the three name strategies, which are tried in turn.
+    /// Finds and parses the schema that `frame` names. It must be registered under a subject of
+    /// this topic by one of the three name strategies, which are tried in turn.
     ///
     /// # Errors
     /// The reason why the id names no schema of this topic. That takes little time, and parsing may take long.
@@ -89,7 +89,8 @@ impl<'a> TopicSchemas<'a> {
                 .ok_or(unusable(why))?,
         };
 
-        // A record that a mirror has copied has its source's id, which must mean the same schema here.
+        // A record that a mirror has copied has its source's id, which must mean the same schema
+        // here.
         let by_number = matches!(frame.id, SchemaId::Id(_)).then_some(&**version);
         by_topic.check_origin(by_number, &by_topic.family(&[version])).map_err(unusable)?;
 

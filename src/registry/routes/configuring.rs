@@ -141,10 +141,11 @@ fn delete_mode(call: &mut Call<'_>, owner: &str) -> Result<Value, Fault> {
     if former.is_none() && !is_recursive {
         return Err(Fault::no_subject(owner));
     }
-    let is_meant = |name: &&str| *name == owner || (is_recursive && names::covers(owner, name));
-    for name in state.mode_owners().filter(is_meant) {
-        call.need(Need::Configure, name)?;
-        call.write(&Key::Mode(name.to_owned()), None);
+    for name in state.mode_owners() {
+        if name == owner || (is_recursive && names::covers(owner, name)) {
+            call.need(Need::Configure, name)?;
+            call.write(&Key::Mode(name.to_owned()), None);
+        }
     }
     Ok(former.map_or(json!({}), |mode| json!({"mode": mode.name()})))
 }

@@ -139,8 +139,8 @@ impl State {
     }
 }
 
-/// Answers `GET /copies`: all versions and aliases that the sender may read, as pairs of a key and a
-/// value in the format of the registry's topic.
+/// Answers `GET /copies`: all versions and aliases that the sender may read, as pairs of a key and
+/// a value in the format of the registry's topic.
 pub(super) fn list(call: &Call<'_>) -> Value {
     // The tags added to a subject are visible to those who may see that subject.
     let is_seen = |subject: &str| match names::split(subject) {

@@ -48,12 +48,11 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     let matching = call.state.versions(&subject).iter().filter(|version| {
         (version.is_deleted && as_negative) || is_wanted(call, version.is_deleted)
     });
-    let sign = |version: &Version| if version.is_deleted && as_negative { -1 } else { 1 };
-    Ok(call
-        .target
-        .page(matching, ALL)?
-        .map(|version| i64::from(version.number) * sign(version))
-        .collect())
+    let numbers = call.target.page(matching, ALL)?.map(|version| {
+        let number = i64::from(version.number);
+        if version.is_deleted && as_negative { -number } else { number }
+    });
+    Ok(numbers.collect())
 }
 
 /// Lists the versions of all visible subjects that pass the query's filters, as JSON text.

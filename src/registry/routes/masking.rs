@@ -76,8 +76,8 @@ pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     Ok(json!({"topic": name, "tags": masks.0, "versions": rows, "problems": problems}))
 }
 
-/// Refuses a registration under `subject` if it would give the masks of any topic a new flaw. The new
-/// version is still only in `call.records`. A user who may see the masked fields can insist.
+/// Refuses a registration under `subject` if it would give the masks of any topic a new flaw. The
+/// new version is still only in `call.records`. A user who may see the masked fields can insist.
 pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), Fault> {
     let affected = call.affected_by(subject);
     let bare_names: Vec<_> = affected.iter().map(|name| names::split(name).1).collect();
@@ -101,7 +101,8 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
             Report::build(call, call.scope.hidden().with_state(state), topic, masks, &is_affected)
                 .map(|report| report.flaws)
         };
-        // The flaws that were there before do not count. Most versions have none, and skip this work.
+        // The flaws that were there before do not count. Most versions have none, and skip this
+        // work.
         let mut added = flaws(&after)?;
         if !added.is_empty() {
             added = &added - &flaws(call.state)?;
@@ -173,7 +174,8 @@ impl Report {
             for is_key in [false, true] {
                 let side = Side { masks: &Masks::default(), state, topic, is_key, origin: None };
                 for subject in subjects(&side).into_iter().filter(|subject| is_wanted(subject)) {
-                    // Each subject gets an empty cache of plans, and starts without a previous version.
+                    // Each subject gets an empty cache of plans, and starts without a previous
+                    // version.
                     let side = Side { masks: &Masks::default(), ..side };
                     report.previous = None;
                     for version in state.versions(&subject) {
@@ -194,8 +196,8 @@ impl Report {
         Ok(report)
     }
 
-    /// Adds to the report what one version masks (a row), its flaws and its problems. `side` is the keys
-    /// or the values of the topic, with a single hidden tag.
+    /// Adds to the report what one version masks (a row), its flaws and its problems. `side` is the
+    /// keys or the values of the topic, with a single hidden tag.
     fn add<'a>(
         &mut self,
         call: &Call<'_>,
@@ -203,8 +205,8 @@ impl Report {
         side: Side<'a>,
         version: &'a Version,
     ) -> Result<(), Fault> {
-        // The schema is parsed only to check the rights to its references and the limits of the request.
-        // Other errors show up below, as a flaw.
+        // The schema is parsed only to check the rights to its references and the limits of the
+        // request. Other errors show up below, as a flaw.
         if let Err(fault) = parse_stored(scope, version)
             && (fault.code == Fault::DENIED || scope.is_cut_short())
         {
@@ -229,7 +231,8 @@ impl Report {
             }
         }
 
-        // Could records with this version's id be masked if a mirror had copied them from a source cluster?
+        // Could records with this version's id be masked if a mirror had copied them from a source
+        // cluster?
         let label = format!("Version {} of '{}'", version.number, version.subject);
         for cluster in side.state.comparisons.keys() {
             let side =
@@ -267,8 +270,8 @@ impl Report {
             "ambiguous": listing.ambiguous,
             "emptied": listing.emptied,
         }));
-        // The next version is compared with the last one that is not deleted. Otherwise registering and
-        // deleting a version would get the renaming of a masked field past the check.
+        // The next version is compared with the last one that is not deleted. Otherwise registering
+        // and deleting a version would get the renaming of a masked field past the check.
         if !version.is_deleted || self.previous.is_none() {
             self.previous = Some(listing);
         }

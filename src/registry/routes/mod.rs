@@ -133,7 +133,8 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
     let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
     outcome.unwrap_or_else(|fault| {
         let answer = Answer::error(fault.code, &fault.message);
-        // A miss: something was not found, or a schema is invalid, which a missing reference can cause.
+        // A miss: something was not found, or a schema is invalid, which a missing reference can
+        // cause.
         let is_miss = matches!(fault.code, 40401..=40499 | 42201);
         Outcome { answer, records: Vec::new(), is_miss, is_cut_short, registered: 0, deleted: 0 }
     })
@@ -351,17 +352,15 @@ impl Call<'_> {
 
     /// The text of a version in the form that `format` asks for.
     fn text(&self, version: &Version) -> Result<String, Fault> {
-        let applies = |format: &&str| {
-            let format = format.to_ascii_lowercase();
-            matches!(
-                (&*version.content.kind, &*format),
+        if let Some(format) = self.target.value("format")
+            && matches!(
+                (&*version.content.kind, &*format.to_ascii_lowercase()),
                 (AVRO, "resolved") | ("PROTOBUF", "serialized" | "ignore_extensions")
             )
-        };
-        match self.target.value("format").filter(applies) {
-            Some(format) => Ok(parse_stored(self.scope, version)?.formatted(format)),
-            None => Ok(version.content.text.clone()),
+        {
+            return Ok(parse_stored(self.scope, version)?.formatted(format));
         }
+        Ok(version.content.text.clone())
     }
 
     /// Builds the JSON of a version for a response. `naming` lists which of the fields `subject`,

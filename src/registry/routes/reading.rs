@@ -50,11 +50,11 @@ fn with_equals<'a>(
     version: &'a Arc<Version>,
     holders: &'a [Arc<Version>],
 ) -> impl Iterator<Item = &'a Arc<Version>> + Clone {
-    let is_equal = move |other: &&Arc<Version>| {
+    let equals = holders.iter().filter(move |other| {
         other.context() == version.context()
             || (other.content == version.content && version.content.references.is_empty())
-    };
-    [version].into_iter().chain(holders.iter().filter(is_equal))
+    });
+    [version].into_iter().chain(equals)
 }
 
 /// A version with this id. Ids are per context, so the parameter `subject` decides between them.
