@@ -42,8 +42,8 @@ pub(crate) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<()
     Ok(())
 }
 
-/// Prints the APIs of every broker, or of every controller if `controllers` is set. A node that does
-/// not answer within `wait` gets an error line. Returns whether all nodes have answered.
+/// Prints the APIs of every broker, or of every controller if `controllers` is set. A node that
+/// does not answer within `wait` gets an error line. Returns whether all nodes have answered.
 async fn print_each(
     cluster: &mut Cluster,
     controllers: bool,

@@ -43,17 +43,18 @@ fn options(args: &[String]) -> Result<Given, Stop> {
         &["alter", "delete", "describe", "list"],
         "--alter, --delete, --describe or --list.",
     )?;
-    let wrong = |why: &str| Err(Stop::Throw(Exception::plain(why)));
     let others = ["generate-name", "interval", "match", "metrics"];
     given.exclude("delete", &others)?;
     given.exclude("describe", &others)?;
     given.exclude("list", &["name", "generate-name", "interval", "match", "metrics"])?;
 
     if given.has("alter") && given.has("name") == given.has("generate-name") {
-        return wrong("--alter needs either --name or --generate-name.");
+        return Err(Stop::Throw(Exception::plain(
+            "--alter needs either --name or --generate-name.",
+        )));
     }
     if given.has("delete") && !given.has("name") {
-        return wrong("--delete needs --name.");
+        return Err(Stop::Throw(Exception::plain("--delete needs --name.")));
     }
     Ok(given)
 }

@@ -111,17 +111,15 @@ async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let owner = principals(given, "owner-principal")?.into_iter().next();
     let (owner_type, owner_name) = owner.unwrap_or_default();
     let renewers_shown = format_principals(&renewers);
+    let renewers = renewers.into_iter().map(|(principal_type, principal_name)| CreatableRenewers {
+        principal_type,
+        principal_name,
+        ..Default::default()
+    });
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some(owner_type),
         owner_principal_name: Some(owner_name),
-        renewers: renewers
-            .into_iter()
-            .map(|(principal_type, principal_name)| CreatableRenewers {
-                principal_type,
-                principal_name,
-                ..Default::default()
-            })
-            .collect(),
+        renewers: renewers.collect(),
         max_lifetime_ms,
         ..Default::default()
     };

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 use crate::json;
 use vltava_client::admin::{partitions, topics};
 use vltava_client::{ClientError, Cluster};
@@ -62,7 +60,8 @@ fn execute(args: &[String]) -> Result<(), Stop> {
 fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception> {
     let text = user_file::read_text(given.value("offset-json-file")?.unwrap_or_default())?;
     let listed = parse(&text)?;
-    let repeated = joined(duplicates(listed.iter().map(|(partition, _)| partition.to_string())));
+    let names = listed.iter().map(|(partition, _)| partition.to_string());
+    let repeated = joined(duplicates(names));
     if repeated.is_empty() {
         return Ok(listed.into_iter().collect_map());
     }
@@ -73,22 +72,22 @@ fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception>
 
 /// Parses the file of `--offset-json-file`.
 fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
-    let refuse = |why: &str| Exception::plain(why);
-    let file =
-        json::parse(text).map_err(|why| refuse(&format!("The file is not valid JSON: {why}")))?;
+    let file = json::parse(text)
+        .map_err(|why| Exception::plain(format!("The file is not valid JSON: {why}")))?;
     let version = json::version(&file)?;
     if version != 1 {
-        return Err(refuse(&format!("Not supported version field value {version}")));
+        return Err(Exception::plain(format!("Not supported version field value {version}")));
     }
-    let partitions = json::optional(&file, "partitions")?;
-    partitions.ok_or_else(|| refuse("Missing partitions field"))?;
-    let entry = |entry: &Value| -> Result<_, Exception> {
+    if json::optional(&file, "partitions")?.is_none() {
+        return Err(Exception::plain("Missing partitions field"));
+    }
+
+    json::entries(&file, "partitions", |entry| {
         let topic = json::field(entry, "topic", json::text)?;
         let partition = json::field(entry, "partition", json::integer)?;
         let offset = json::field(entry, "offset", json::long)?;
         Ok((TopicPartition::new(topic, partition), offset))
-    };
-    json::entries(&file, "partitions", entry)
+    })
 }
 
 /// The new low watermark of each partition, or the reason why its records were not deleted.

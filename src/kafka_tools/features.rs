@@ -112,7 +112,8 @@ async fn describe(
 
     let answer = match node {
         Some(id) => {
-            // For an unknown node, fail at once with the error that Kafka's tool gives after its timeout.
+            // For an unknown node, fail at once with the error that Kafka's tool gives after its
+            // timeout.
             let nodes = cluster.describe(parsed.has("bootstrap-controller"), true).await?.brokers;
             if !nodes.iter().any(|node| node.broker_id == id) {
                 let why = "Timed out waiting for a node assignment. Call: describeFeatures";
@@ -247,7 +248,9 @@ fn requested_levels(parsed: &Parsed) -> Result<Levels, Exception> {
     };
 
     if parsed.command == "disable" {
-        levels.extend(features.iter().map(|name| (name.clone(), 0)));
+        for name in features {
+            levels.insert(name.clone(), 0);
+        }
         let distinct: BTreeSet<_> = features.iter().collect();
         if let Some(twice) = distinct
             .iter()

@@ -77,14 +77,17 @@ fn options(args: &[String]) -> Result<Options, Stop> {
 /// Parses `--time`: one of the names in `TIMES`, a number, or a moment in words.
 fn time(text: &str) -> Result<Millis, Exception> {
     let named = TIMES.iter().find(|(name, _)| *name == text).map(|(_, time)| *time);
-    let moment =
-        || vltava_tools::time::parse_moment(text, vltava_protocol::clock::Clock::System.now());
-    named.or_else(|| java::parse_integer(text)).or_else(moment).ok_or_else(|| {
-        Exception::plain(format!(
-            "--time takes a name such as earliest, {}, not '{text}'.",
-            vltava_tools::time::MOMENTS
-        ))
-    })
+    named
+        .or_else(|| java::parse_integer(text))
+        .or_else(|| {
+            vltava_tools::time::parse_moment(text, vltava_protocol::clock::Clock::System.now())
+        })
+        .ok_or_else(|| {
+            Exception::plain(format!(
+                "--time takes a name such as earliest, {}, not '{text}'.",
+                vltava_tools::time::MOMENTS
+            ))
+        })
 }
 
 /// The rules for `--topic` and `--partitions`.

@@ -124,8 +124,8 @@ impl Deletion {
 
     pub(super) fn print(&self) {
         let name = self.name;
-        let quoted: Vec<_> = self.deleted.iter().map(|group| format!("'{group}'")).collect();
-        let quoted = quoted.join(", ");
+        let quoted_names: Vec<_> = self.deleted.iter().map(|group| format!("'{group}'")).collect();
+        let quoted = quoted_names.join(", ");
         if self.failed.is_empty() {
             say(&format!("Deletion of requested {name} groups ({quoted}) was successful.\n"));
             return;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
 use crate::hash_order::sort_as_hash_map;
 use crate::json;
 use vltava_client::Cluster;
@@ -82,12 +80,11 @@ fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
     let partitions = json::optional(&file, "partitions")?;
     let missing = "Replica election data is missing \"partitions\" field";
     partitions.ok_or_else(|| refuse(missing.to_owned()))?;
-    let topic_partition = |entry: &Value| -> Result<_, Exception> {
+
+    let listed = json::entries(&file, "partitions", |entry| {
         let topic = json::field(entry, "topic", json::text)?;
         Ok(TopicPartition::new(topic, json::field(entry, "partition", json::integer)?))
-    };
-
-    let listed = json::entries(&file, "partitions", topic_partition)?;
+    })?;
     let repeated = joined(duplicates(listed.iter().map(ToString::to_string)));
     if !repeated.is_empty() {
         return Err(refuse(format!(
@@ -104,8 +101,8 @@ fn format_partitions(partitions: &mut [TopicPartition]) -> String {
 }
 
 /// Elects leaders for `partitions`, or with `None` for all, and prints the outcomes. `kind` is the
-/// type of election, after its name for the output. A partition that has the right leader already is
-/// no failure.
+/// type of election, after its name for the output. A partition that has the right leader already
+/// is no failure.
 async fn elect(
     cluster: &mut Cluster,
     kind: Option<(&str, Election)>,

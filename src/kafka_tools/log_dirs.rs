@@ -78,8 +78,8 @@ fn brokers(asked: &[&str], existing: &[NodeId]) -> Result<Vec<NodeId>, Exception
 /// The JSON of one log directory, with the replicas of `topics`, or of all topics if that is empty.
 fn directory(result: DescribeLogDirsResult, topics: &[&str]) -> Value {
     let replicas = log_dirs::replicas(&result).collect_map();
-    // Kafka's tool prints the replicas in the order of a `HashMap` of all of them. That order depends
-    // on the map's size, so the topics that were not asked for are dropped only afterwards.
+    // Kafka's tool prints the replicas in the order of a `HashMap` of all of them. That order
+    // depends on the map's size, so the topics that were not asked for are dropped only afterwards.
     let mut topic_partitions: Vec<_> = replicas.keys().cloned().collect();
     sort_as_hash_map(&mut topic_partitions);
     topic_partitions.retain(|topic_partition| {

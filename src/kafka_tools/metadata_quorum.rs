@@ -85,7 +85,8 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
         let described = cluster.describe(parsed.has("bootstrap-controller"), false).await?;
         say(&status(&described.cluster_id, &answer, &partition));
     } else {
-        say(&replication(&partition, human.then(|| Clock::System.now())));
+        let now = human.then(|| Clock::System.now());
+        say(&replication(&partition, now));
     }
     Ok(())
 }
@@ -273,8 +274,8 @@ fn directory(text: &str) -> Result<Uuid, Exception> {
     })
 }
 
-/// Adds the controller that `properties` configure to the voters. A dry run only prints what would be
-/// added, and warns if the quorum would refuse it.
+/// Adds the controller that `properties` configure to the voters. A dry run only prints what would
+/// be added, and warns if the quorum would refuse it.
 async fn add(
     cluster: &mut Cluster,
     properties: &Properties,
@@ -357,8 +358,8 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
     meta.directory_id.ok_or_else(|| Exception::plain(format!("No directory id found in {path}")))
 }
 
-/// Returns the address of each listener in `controller.listener.names`: the advertised one, or else the
-/// one that it binds to.
+/// Returns the address of each listener in `controller.listener.names`: the advertised one, or else
+/// the one that it binds to.
 fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Exception> {
     let Some(names) = property(properties, "controller.listener.names") else {
         return Err(Exception::plain(format!(

@@ -101,8 +101,11 @@ fn consumer_settings(
         ("auto.offset.reset", Some(reset)),
         ("enable.auto.commit", Some(auto_commit)),
     ];
-    properties
-        .extend(options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+    for (name, value) in options {
+        if let Some(value) = value {
+            properties.push((name.to_owned(), value));
+        }
+    }
 
     Settings::new(Subject::Topic(value("topic").unwrap_or_default()), &properties)
 }

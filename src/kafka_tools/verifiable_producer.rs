@@ -47,7 +47,8 @@ struct Options {
 }
 
 /// Reads and checks the options. The outer error is an invalid command line. The inner one is an
-/// exception that Kafka's tool would throw, such as for a bad property, and is reported differently.
+/// exception that Kafka's tool would throw, such as for a bad property, and is reported
+/// differently.
 fn read_options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let int = |name| TOOL.number::<i32>(parsed, name);
     let long = |name| TOOL.number::<i64>(parsed, name);
@@ -136,7 +137,8 @@ async fn produce(options: Options) -> Result<i32, Exception> {
         };
         let number = i64::try_from(sent).unwrap_or(i64::MAX);
         let key = options.repeating_keys.map(|keys| (number % keys).to_string());
-        // With `--message-create-time`, the timestamps start at that time and advance with the clock.
+        // With `--message-create-time`, the timestamps start at that time and advance with the
+        // clock.
         let elapsed = i64::try_from(start.elapsed().as_millis()).unwrap_or(0);
         let timestamp =
             options.create_time.map_or_else(|| Clock::System.now(), |time| time + elapsed);

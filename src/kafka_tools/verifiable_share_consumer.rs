@@ -56,7 +56,8 @@ struct Options {
 }
 
 /// Reads and checks the options. The outer error is an invalid command line. The inner one is an
-/// exception that Kafka's tool would throw, such as for a bad property, and is reported differently.
+/// exception that Kafka's tool would throw, such as for a bad property, and is reported
+/// differently.
 fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
     let (mode, pattern) = match read_acknowledgement_options(parsed) {

@@ -25,12 +25,12 @@ pub(super) struct Options {
 /// Parses and checks a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let given = usage.parse_some(args)?;
-    let refuse = |why: &str| Err(Stop::Usage(why.to_owned()));
     let server = match (given.has("bootstrap-server"), given.has("bootstrap-controller")) {
         (true, true) => {
-            return refuse(
-                "Only one of --bootstrap-server or --bootstrap-controller must be specified",
-            );
+            return Err(Stop::Usage(
+                "Only one of --bootstrap-server or --bootstrap-controller must be specified"
+                    .to_owned(),
+            ));
         }
         (true, false) => "bootstrap-server",
         (false, _) => "bootstrap-controller",
@@ -38,7 +38,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
     let mut asked = ACTIONS.iter().filter(|(name, _)| given.has(name));
     let (Some((_, action)), None) = (asked.next(), asked.next()) else {
-        return refuse("Command must include exactly one action: --list, --add, --remove. ");
+        return Err(Stop::Usage(
+            "Command must include exactly one action: --list, --add, --remove. ".to_owned(),
+        ));
     };
     check_combinations(&given)?;
     Ok(Options { action: *action, server, given })

@@ -152,8 +152,8 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     Ok(plan)
 }
 
-/// Returns the entries that `--preset` stands for. A preset is a named set of operations for each type
-/// of resource. It applies to `resources`, or for some presets to everything in the cluster.
+/// Returns the entries that `--preset` stands for. A preset is a named set of operations for each
+/// type of resource. It applies to `resources`, or for some presets to everything in the cluster.
 fn plan_preset(
     given: &Given,
     preset: &Preset,
@@ -249,12 +249,15 @@ fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<E
         }
         for principal in principals(given, principal_option)? {
             for &operation in operations.iter().flatten() {
-                entries.extend(hosts.iter().map(|host| Entry {
-                    principal: principal.clone(),
-                    host: host.trim().to_owned(),
-                    operation,
-                    permission_type,
-                }));
+                for host in &hosts {
+                    let host = host.trim().to_owned();
+                    entries.insert(Entry {
+                        principal: principal.clone(),
+                        host,
+                        operation,
+                        permission_type,
+                    });
+                }
             }
         }
     }

@@ -121,15 +121,14 @@ async fn list_entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>,
 }
 
 fn format_setting(config: &Setting) -> String {
-    let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let synonyms = config.synonyms.iter().map(|synonym| {
         let source = ConfigSource::name_of(synonym.source);
-        format!("{source}:{}={}", synonym.name, value(&synonym.value))
+        format!("{source}:{}={}", synonym.name, synonym.value.as_deref().unwrap_or("null"))
     });
     format!(
         "  {}={} sensitive={} synonyms={{{}}}\n",
         config.name,
-        value(&config.value),
+        config.value.as_deref().unwrap_or("null"),
         config.is_sensitive,
         synonyms.collect::<Vec<_>>().join(", ")
     )

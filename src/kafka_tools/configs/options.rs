@@ -172,10 +172,15 @@ fn names(given: &Given) -> Result<Vec<Option<String>>, Exception> {
         long.map(|(_, name)| Some(name.unwrap_or_default().to_owned())).collect();
     names.resize(given.values("entity-type").len(), None);
     for (option, _) in SHORT {
-        names.extend(given.value(option)?.map(|name| Some(name.to_owned())));
+        if let Some(name) = given.value(option)? {
+            names.push(Some(name.to_owned()));
+        }
     }
-    let defaults = SHORT_DEFAULTS.iter().filter(|(option, _)| given.has(option));
-    names.extend(defaults.map(|_| Some(String::new())));
+    for (option, _) in SHORT_DEFAULTS {
+        if given.has(option) {
+            names.push(Some(String::new()));
+        }
+    }
     Ok(names)
 }
 
@@ -216,8 +221,8 @@ fn check(options: &Options) -> Result<(), String> {
         (Kind::Users | Kind::Clients | Kind::Brokers | Kind::Ips, None) => {
             return Err("--alter needs --entity-name or --entity-default".to_owned());
         }
-        // Of the entities with settings, only brokers have a default. Its settings have the source 3,
-        // `DYNAMIC_DEFAULT_BROKER_CONFIG`.
+        // Of the entities with settings, only brokers have a default. Its settings have the source
+        // 3, `DYNAMIC_DEFAULT_BROKER_CONFIG`.
         (kind, None | Some(""))
             if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
         {

@@ -39,18 +39,18 @@ pub(super) async fn alter(
     deleted: &[String],
 ) -> Result<(), Exception> {
     check_keys(options, added, deleted)?;
-    let is_quota = |key: &str| keys::names(options.kind == Kind::Ips).any(|quota| quota == key);
-    let names = || added.iter().map(|(name, _)| name).chain(deleted);
-    if options.kind == Kind::Ips || names().any(|name| is_quota(name)) {
+    let mut names = added.iter().map(|(name, _)| name).chain(deleted);
+    let is_address = options.kind == Kind::Ips;
+    if is_address || names.any(|name| keys::names(is_address).any(|quota| quota == name)) {
         return alter_quotas(cluster, options, added, deleted).await;
     }
     let user = options.entity.clone().unwrap_or_default();
     alter_credentials(cluster, &user, added, deleted).await
 }
 
-/// Refuses the keys in `added` and `deleted` that the entities cannot have: an IP address has only a
-/// quota of connections, a client has quotas, and a user also has SCRAM credentials. The checks come in
-/// Kafka's order, so that the same error wins.
+/// Refuses the keys in `added` and `deleted` that the entities cannot have: an IP address has only
+/// a quota of connections, a client has quotas, and a user also has SCRAM credentials. The checks
+/// come in Kafka's order, so that the same error wins.
 fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Result<(), Exception> {
     let is_address = options.kind == Kind::Ips;
     let is_quota = |key: &str| keys::names(is_address).any(|quota| quota == key);
@@ -139,9 +139,12 @@ async fn alter_quotas(
         })?;
         values.push((key.clone(), Some(value)));
     }
-    values.extend(deleted.iter().map(|key| (key.clone(), None)));
+    for key in deleted {
+        values.push((key.clone(), None));
+    }
 
-    // In the request, a quota without a value is removed, and an entity without a name is the default.
+    // In the request, a quota without a value is removed, and an entity without a name is the
+    // default.
     let entity = options
         .entities
         .iter()
@@ -160,10 +163,12 @@ async fn alter_credentials(
     deleted: &[String],
 ) -> Result<(), Exception> {
     let deleted: Vec<_> = deleted.iter().filter_map(|name| Mechanism::from_name(name)).collect();
-    let set: Vec<_> = added
-        .iter()
-        .filter_map(|(name, text)| Some(parse_credential(Mechanism::from_name(name)?, text)))
-        .collect::<Result<_, _>>()?;
+    let mut set = Vec::new();
+    for (name, text) in added {
+        if let Some(mechanism) = Mechanism::from_name(name) {
+            set.push(parse_credential(mechanism, text)?);
+        }
+    }
     users::alter(cluster, user, &deleted, &set).await.map_err(Exception::from)
 }
 
@@ -308,7 +313,8 @@ async fn describe_credentials(
             (name.to_owned(), format!("iterations={}", info.iterations))
         });
         if let Some(entries) = &mut described {
-            entries.push(entity_json([(keys::USER.to_owned(), Some(user.clone()))], shown));
+            let entity = [(keys::USER.to_owned(), Some(user.clone()))];
+            entries.push(entity_json(entity, shown));
             continue;
         }
         let shown =

@@ -39,7 +39,8 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let started = options::parse(&USAGE, args).and_then(|mut options| {
-        // Kafka's tool has no ranges, so a script that uses one does not depend on Kafka's exit codes.
+        // Kafka's tool has no ranges, so a script that uses one does not depend on Kafka's exit
+        // codes.
         if options.range.is_some() {
             vltava_tools::convention::choose_ours();
         }
@@ -53,11 +54,13 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
 
     let (count, code) = tool::run(async {
-        // A search for a key first reads only the partition to which Java's partitioner sends that key.
+        // A search for a key first reads only the partition to which Java's partitioner sends that
+        // key.
         let key = if options.trusts_partitioner { formatter.key() } else { None };
         match consume(&options, &formatter, key).await {
-            // No record was printed, and there was no error: that partition has no match. Search all
-            // partitions, since other clients partition differently, and the topic may have grown.
+            // No record was printed, and there was no error: that partition has no match. Search
+            // all partitions, since other clients partition differently, and the topic may have
+            // grown.
             (0, 0) if key.is_some() => consume(&options, &formatter, None).await,
             outcome => outcome,
         }
@@ -72,9 +75,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 /// Runs the tool for records with a schema. Each record's schema id determines its format, whatever `format` is.
 pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
-    let is_named =
-        |arg: &String| arg.trim_start_matches('-').split('=').next() == Some("formatter");
-    if args.iter().any(is_named) {
+    let names_formatter =
+        args.iter().any(|arg| arg.trim_start_matches('-').split('=').next() == Some("formatter"));
+    if names_formatter {
         return run(args);
     }
     let formatter = format!("--formatter={}MessageFormatter", class_prefix(format));
@@ -87,7 +90,8 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
 
-    // A range such as `--last 10` gives a window at whose end the tool stops. The default has no end.
+    // A range such as `--last 10` gives a window at whose end the tool stops. The default has no
+    // end.
     let opened = match options.range {
         Some(range) => range.open(options.consumer.clone(), key).await,
         None => Ok((Consumer::new(options.consumer.clone()), Window::default())),

@@ -56,7 +56,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         (None, _) => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
 
-    // A range, such as `--since` or `--exit-at-end`, starts at the beginning unless the user says otherwise.
+    // A range, such as `--since` or `--exit-at-end`, starts at the beginning unless the user says
+    // otherwise.
     let named_group = group(&given, &consumer, "consumer.config")?;
     let range = Range::parse(&given, named_group.is_some())?;
     let from_beginning =
@@ -97,6 +98,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
     // A negative limit means that there is none.
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
+    // These options ask for other partitions than the one to which a searched key belongs.
+    let widening_options = ["all-partitions", "partition", "include", "follow"];
+    let trusts_partitioner = !widening_options.iter().any(|option| given.has(option));
     Ok(Options {
         consumer: settings,
         max_messages: not_negative(given.number("max-messages")?),
@@ -104,9 +108,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         formatter: formatter(&given)?,
         skips_errors: given.has("skip-message-on-error"),
         search: Search::parse(&given, &formatting)?,
-        trusts_partitioner: !["all-partitions", "partition", "include", "follow"]
-            .iter()
-            .any(|option| given.has(option)),
+        trusts_partitioner,
         formatting,
         is_json: given.has("json"),
         prints_shutdown: given.has("enable-systest-events"),

@@ -119,11 +119,13 @@ impl Range {
         let firsts = list_offsets(EARLIEST).await?;
         let ends = list_offsets(LATEST).await?;
         let is_bounded = self.exits_at_end || self.until.is_some() || self.last.is_some();
+        let has_end = is_bounded && !self.follows;
+        let window_ends = has_end.then(|| Ends::new(ends.clone()));
         let window = Window {
             since: self.since,
             until: self.until,
             stops_at_until: !self.exits_at_end,
-            ends: (is_bounded && !self.follows).then(|| Ends::new(ends.clone())),
+            ends: window_ends,
             is_in_group: settings.group.is_some() && settings.auto_commit,
         };
         if window.is_in_group {
@@ -283,11 +285,12 @@ async fn read_tails(
             return Ok(tails);
         }
 
-        // Read the next stretch before what has been read, and put its records in front of the others.
-        let starts: Offsets = read_from
-            .iter()
-            .map(|(place, end)| (place.clone(), end.saturating_sub(step).max(first(place))))
-            .collect_map();
+        // Read the next stretch before what has been read, and put its records in front of the
+        // others.
+        let mut starts = Offsets::new();
+        for (place, end) in &read_from {
+            starts.insert(place.clone(), end.saturating_sub(step).max(first(place)));
+        }
         seek(&mut consumer, &starts).await?;
         let window = Window { ends: Some(Ends::new(read_from)), ..Window::default() };
         for (place, mut earlier) in read_window(&mut consumer, &window, count).await? {
@@ -300,8 +303,8 @@ async fn read_tails(
     }
 }
 
-/// Reads all records in `window`, and returns the timestamps and offsets of the last `count` records of
-/// each partition.
+/// Reads all records in `window`, and returns the timestamps and offsets of the last `count`
+/// records of each partition.
 async fn read_window(
     consumer: &mut Consumer,
     window: &Window,
@@ -348,7 +351,9 @@ fn find_newest(mut tails: BTreeMap<TopicPartition, Tail>, count: usize) -> Offse
     for _ in 0..count {
         let Some(((_, offset), place)) = candidates.pop() else { break };
         let before = tails.get_mut(&place).and_then(Tail::pop_back);
-        candidates.extend(before.map(|record| (record, place.clone())));
+        if let Some(record) = before {
+            candidates.push((record, place.clone()));
+        }
         starts.insert(place, offset);
     }
     starts

@@ -52,13 +52,12 @@ impl Search {
             .transpose()
             .map_err(Stop::Usage)?;
         let has_schemas = field.is_some() && registry::is_named(formatting);
-        Ok(Some(Self {
-            key: given.value("key")?.map(str::to_owned),
-            text: text.map_err(|error| Exception::plain(error.to_string()))?,
-            field,
-            decoding: Decoding::new(has_schemas, false, has_schemas, formatting)?,
-            has_skipped: Cell::new(false),
-        }))
+        let key = given.value("key")?.map(str::to_owned);
+        let text = text.map_err(|error| Exception::plain(error.to_string()))?;
+        let decodes_key = false;
+        let decodes_value = has_schemas;
+        let decoding = Decoding::new(has_schemas, decodes_key, decodes_value, formatting)?;
+        Ok(Some(Self { key, text, field, decoding, has_skipped: Cell::new(false) }))
     }
 
     /// Whether the record meets all conditions. The text may be in its key, its value or a header.

@@ -62,7 +62,8 @@ impl Window {
     ) -> Result<Option<Chunk>, Exception> {
         let Some(ends) = &self.ends else { return consumer.poll(end).await };
         let soon = Instant::now() + POSITION_CHECK_INTERVAL;
-        let chunk = consumer.poll(Some(end.map_or(soon, |end| end.min(soon)))).await?;
+        let poll_end = end.map_or(soon, |end| end.min(soon));
+        let chunk = consumer.poll(Some(poll_end)).await?;
         Ok(chunk.filter(|chunk| ends.borrow().contains_key(&chunk.place)))
     }
 

@@ -105,13 +105,14 @@ pub(super) struct JsonReader {
 impl JsonReader {
     pub(super) fn new(options: &Options) -> Result<Self, Exception> {
         let has_registry = options.format.is_some() || registry::is_named(&options.reader);
+        let catalog = if has_registry { Some(registry::catalog(&options.reader)?) } else { None };
         Ok(Self {
             topic: options.topic.clone(),
             properties: options.reader.clone(),
             format: options.format,
             keeps_timestamps: options.keeps_timestamps,
             allows_masked: options.allows_masked,
-            catalog: has_registry.then(|| registry::catalog(&options.reader)).transpose()?,
+            catalog,
             readers: Readers::default(),
             writers: HashMap::new(),
             latest: HashMap::new(),
@@ -127,7 +128,8 @@ impl JsonReader {
             let value = plain("value", header.value, header.value_base64)?;
             headers.push((key.ok_or("a header needs a key")?, value));
         }
-        // A broker marks a record from which it has removed fields for a reader without the right to them.
+        // A broker marks a record from which it has removed fields for a reader without the right
+        // to them.
         if !self.allows_masked && headers.iter().any(|(key, _)| key == MASKED.as_bytes()) {
             let why = "the record was masked for its reader, and lacks data: --allow-masked sends it as it is";
             return Err(why.to_owned());
@@ -135,8 +137,8 @@ impl JsonReader {
 
         let timestamp = match fields.timestamp {
             _ if !self.keeps_timestamps => None,
-            // These values are seconds of our time. As milliseconds they would lie in January 1970, and
-            // retention would delete the record at once.
+            // These values are seconds of our time. As milliseconds they would lie in January 1970,
+            // and retention would delete the record at once.
             Some(time @ 1_000_000_000..10_000_000_000) => {
                 return Err(format!("the timestamp {time} is in seconds: multiply it by 1000"));
             }

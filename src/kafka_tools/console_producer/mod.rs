@@ -59,8 +59,8 @@ fn start(format: Option<Format>, args: &[String]) -> i32 {
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
     let json = if options.is_json { Some(JsonReader::new(&options)?) } else { None };
-    // With a schema format, the keys and values of lines are JSON to be encoded. A reader of JSON lines
-    // does that by itself.
+    // With a schema format, the keys and values of lines are JSON to be encoded. A reader of JSON
+    // lines does that by itself.
     let encoding = match options.format {
         Some(format) if json.is_none() => {
             Some(Encoding::new(format, &options.topic, &options.reader).await?)
@@ -157,7 +157,8 @@ impl Sending {
                 continue;
             }
 
-            // With a schema the input is JSON, in which empty lines and a byte order mark mean nothing.
+            // With a schema the input is JSON, in which empty lines and a byte order mark mean
+            // nothing.
             if self.line_number == 1 && self.encoding.is_some() {
                 schemas::check_start(text)?;
             }

@@ -73,7 +73,8 @@ fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Except
     let reader =
         tool::properties_given(given, &["reader-config"], &["reader-property", "property"])?;
 
-    // Later properties override earlier ones. The tool's defaults fill the gaps, and its options win.
+    // Later properties override earlier ones. The tool's defaults fill the gaps, and its options
+    // win.
     let defaults: Vec<_> =
         DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none()).collect();
     let mut set = |name: &str, value: &str| producer.push((name.to_owned(), value.to_owned()));

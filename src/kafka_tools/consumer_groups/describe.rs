@@ -120,11 +120,15 @@ fn partition_rows<'a>(
     let row = |place, member| Row { committed: committed.get(&place), place, member };
     let mut rows = Vec::new();
     for member in &group.members {
-        rows.extend(member.partitions().map(|place| row(place, Some(member))));
+        for place in member.partitions() {
+            rows.push(row(place, Some(member)));
+        }
     }
-    let unassigned =
-        |place: &&TopicPartition| !group.members.iter().any(|member| member.owns(place));
-    rows.extend(committed.keys().filter(unassigned).map(|place| row(place.clone(), None)));
+    for place in committed.keys() {
+        if !group.members.iter().any(|member| member.owns(place)) {
+            rows.push(row(place.clone(), None));
+        }
+    }
     rows
 }
 

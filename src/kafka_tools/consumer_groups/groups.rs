@@ -2,7 +2,6 @@
 
 use vltava_client::admin::groups::every_group;
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
 /// A group in a list.
 pub(super) struct Listed {
@@ -14,15 +13,20 @@ pub(super) struct Listed {
 
 /// Every consumer group, sorted by name.
 pub(super) async fn list_groups(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
-    let as_consumer_group = |group: ListedGroup| {
+    let mut listed = Vec::new();
+    for group in every_group(cluster).await? {
         let kind = match group.group_type.to_ascii_lowercase().as_str() {
             "" | "classic" if ["", "consumer"].contains(&group.protocol_type.as_str()) => "Classic",
             "consumer" => "Consumer",
-            _ => return None,
+            _ => continue,
         };
-        Some(Listed { name: group.group_id, kind: kind.to_owned(), state: group.group_state })
-    };
-    Ok(every_group(cluster).await?.into_iter().filter_map(as_consumer_group).collect())
+        listed.push(Listed {
+            name: group.group_id,
+            kind: kind.to_owned(),
+            state: group.group_state,
+        });
+    }
+    Ok(listed)
 }
 
 /// The groups named by `--group`, or all groups.

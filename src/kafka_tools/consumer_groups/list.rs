@@ -68,16 +68,15 @@ pub(crate) fn filter(
     valid: &[&str],
 ) -> Result<Option<Vec<String>>, Failure> {
     let Some(text) = given.value(option)?.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let find = |name: &str| valid.iter().find(|value| value.eq_ignore_ascii_case(name.trim()));
-    let values: Option<Vec<_>> = java::split(text, ',')
-        .into_iter()
-        .map(|name| find(name).map(|name| (*name).to_owned()))
-        .collect();
-    match values {
-        Some(values) => Ok(Some(values)),
-        None => Err(Failure::Usage(format!(
-            "Invalid {list} list '{text}'. Valid {plural} are: {}",
-            valid.join(", ")
-        ))),
+    let mut values = Vec::new();
+    for name in java::split(text, ',') {
+        let Some(value) = valid.iter().find(|value| value.eq_ignore_ascii_case(name.trim())) else {
+            return Err(Failure::Usage(format!(
+                "Invalid {list} list '{text}'. Valid {plural} are: {}",
+                valid.join(", ")
+            )));
+        };
+        values.push((*value).to_owned());
     }
+    Ok(Some(values))
 }

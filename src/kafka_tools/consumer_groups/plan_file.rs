@@ -25,8 +25,8 @@ pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Off
     })
 }
 
-/// Parses the text of a file into the offsets of each group. `groups` are those on the command line:
-/// if there is just one, the lines need not name it.
+/// Parses the text of a file into the offsets of each group. `groups` are those on the command
+/// line: if there is just one, the lines need not name it.
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
     // Skip lines that have only separators: spreadsheets write empty rows that way.
     let lines: Vec<&str> = text

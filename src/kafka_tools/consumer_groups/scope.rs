@@ -71,8 +71,9 @@ pub(crate) async fn existing_partitions(
     for (topic, partitions) in partitions(cluster, topics).await? {
         let partitions = partitions
             .ok_or_else(|| Exception::new(&class, ErrorCode::UnknownTopicOrPartition.message()))?;
-        topic_partitions
-            .extend(partitions.into_iter().map(|index| TopicPartition::new(topic.clone(), index)));
+        for index in partitions {
+            topic_partitions.push(TopicPartition::new(topic.clone(), index));
+        }
     }
     check_known(cluster, &topic_partitions)?;
     Ok(topic_partitions)
@@ -106,10 +107,9 @@ pub(super) async fn committed_partitions(
 
 /// Refuses partitions without a leader: their offsets cannot be listed.
 fn check_leaders(cluster: &Cluster, partitions: &[TopicPartition]) -> Result<(), Exception> {
-    let is_led = |partition: &TopicPartition| {
-        cluster.leader(&partition.topic, partition.partition).is_some()
+    let lacks_leader = |partition: &TopicPartition| {
+        cluster.has(partition) && cluster.leader(&partition.topic, partition.partition).is_none()
     };
-    let lacks_leader = |partition: &TopicPartition| cluster.has(partition) && !is_led(partition);
     refuse(partitions, lacks_leader, ErrorCode::LeaderNotAvailable, "have no leader")
 }
 
@@ -166,6 +166,7 @@ pub(crate) async fn offsets_at(
         partitions.iter().map(|partition| (partition.clone(), time)).collect_map();
     let mut offsets = Offsets::new();
     let mut pause = Pause::until(cluster.deadline());
+
     while !pending.is_empty() {
         check_topics(cluster, partitions).await?;
         let read_uncommitted = 0;
@@ -173,6 +174,7 @@ pub(crate) async fn offsets_at(
             Err(error) if error.is_retriable() => BTreeMap::new(),
             listed => listed?,
         };
+
         for (partition, offset) in listed {
             match offset {
                 Ok(offset) => {
@@ -183,6 +185,7 @@ pub(crate) async fn offsets_at(
                 Err(error) => return Err(Exception::from(error)),
             }
         }
+
         if !pending.is_empty() && !pause.again().await {
             return Err(call_timed_out(cluster));
         }

@@ -40,9 +40,8 @@ pub(super) struct LogFile<'f> {
 impl<'f> LogFile<'f> {
     /// Opens `path` to read at most its first `max_bytes`.
     pub(super) fn open(path: &'f Path, max_bytes: u64) -> Result<Self, Failure> {
-        let opened = File::open(path)
-            .and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
-        let (file, size) = opened.map_err(|error| refused(path, &error))?;
+        let file = File::open(path).map_err(|error| refused(path, &error))?;
+        let size = file.metadata().map_err(|error| refused(path, &error))?.len();
         Ok(Self { file, path, end: size.min(max_bytes), size })
     }
 
@@ -126,7 +125,8 @@ impl Dump<'_> {
             let batch = batch(&bytes)?;
             writeln!(self.out, "{}", describe(&batch, position)?)?;
 
-            // Vltava can encrypt the records of a batch. They are printed only if the keys were given.
+            // Vltava can encrypt the records of a batch. They are printed only if the keys were
+            // given.
             if self.options.deep_iteration || self.options.print_data_log {
                 if !is_encrypted(batch.header()) {
                     self.print_records(&batch, file, &mut last_offset)?;
@@ -176,11 +176,11 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Prints the records of a batch. `last_offset` is the offset of the previous record, by which gaps are
-    /// noticed.
+    /// Prints the records of a batch. `last_offset` is the offset of the previous record, by which
+    /// gaps are noticed.
     ///
-    /// In a diskless topic, a batch can be a *reference*: its records lie in object storage, and the log
-    /// only says where. Then that location is printed.
+    /// In a diskless topic, a batch can be a *reference*: its records lie in object storage, and
+    /// the log only says where. Then that location is printed.
     fn print_records(
         &mut self,
         batch: &Batch<'_>,

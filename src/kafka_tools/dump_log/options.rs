@@ -67,12 +67,14 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     let decoder =
         Decoder::ALL.into_iter().find(|decoder| has(decoder.option())).unwrap_or_default();
     let classes = ["value-decoder-class", "key-decoder-class"];
+    // Choosing a decoder implies that keys and values are printed.
+    let print_data_log =
+        has("print-data-log") || decoder != Decoder::Text || classes.iter().any(|name| has(name));
+    let foreign_class =
+        classes.iter().filter_map(|name| value(name)).find(|class| class != STRING_DECODER);
     Ok(Asked::Dump(Options {
         files: files_given.unwrap_or_default(),
-        // Choosing a decoder implies that keys and values are printed.
-        print_data_log: has("print-data-log")
-            || decoder != Decoder::Text
-            || classes.iter().any(|name| has(name)),
+        print_data_log,
         deep_iteration: has("deep-iteration"),
         skip_record_metadata: has("skip-record-metadata"),
         verify_index_only: has("verify-index-only"),
@@ -82,10 +84,7 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
         decoder,
         encryption_keys: value("encryption-keys"),
         vault_config: value("vault-config"),
-        foreign_class: classes
-            .iter()
-            .filter_map(|name| value(name))
-            .find(|class| class != STRING_DECODER),
+        foreign_class,
     }))
 }
 

@@ -47,6 +47,7 @@ fn print(record: &RemoteLogRecord) -> String {
             segment_state(segment.remote_log_segment_state),
             segment.txn_index_empty,
         ),
+
         RemoteLogRecord::RemoteLogSegmentMetadataUpdate(update) => format!(
             "RemoteLogSegmentMetadataUpdate{{remoteLogSegmentId={}, customMetadata={}, state={}, eventTimestampMs={}, \
              brokerId={}}}",
@@ -56,6 +57,7 @@ fn print(record: &RemoteLogRecord) -> String {
             update.event_timestamp_ms,
             update.broker_id,
         ),
+
         RemoteLogRecord::RemotePartitionDeleteMetadata(partition) => format!(
             "RemotePartitionDeleteMetadata{{topicPartition={}, state={}, eventTimestampMs={}, brokerId={}}}",
             topic_partition(&partition.topic_id_partition),
@@ -63,6 +65,7 @@ fn print(record: &RemoteLogRecord) -> String {
             partition.event_timestamp_ms,
             partition.broker_id,
         ),
+
         RemoteLogRecord::RemoteLogSegmentMetadataSnapshot(segment) => format!(
             "RemoteLogSegmentMetadataSnapshot{{segmentId={}, startOffset={}, endOffset={}, brokerId={}, \
              maxTimestampMs={}, eventTimestampMs={}, segmentLeaderEpochs={}, segmentSizeInBytes={}, customMetadata={}, \

@@ -222,16 +222,19 @@ fn glob(part: &str) -> Option<Pattern> {
     if !part.contains(['*', '?', '{']) {
         return None;
     }
-    let translate = |character: char| match character {
-        '*' => ".*".to_owned(),
-        '?' => ".".to_owned(),
-        '{' => "(".to_owned(),
-        '}' => ")".to_owned(),
-        ',' if part.contains('{') => "|".to_owned(),
-        _ if r"\.+^$|()[]".contains(character) => format!("\\{character}"),
-        _ => character.to_string(),
-    };
-    Pattern::new(&part.chars().map(translate).collect::<String>())
+    let mut expression = String::new();
+    for character in part.chars() {
+        match character {
+            '*' => expression.push_str(".*"),
+            '?' => expression.push('.'),
+            '{' => expression.push('('),
+            '}' => expression.push(')'),
+            ',' if part.contains('{') => expression.push('|'),
+            _ if r"\.+^$|()[]".contains(character) => expression.extend(['\\', character]),
+            _ => expression.push(character),
+        }
+    }
+    Pattern::new(&expression)
 }
 
 #[cfg(test)]

@@ -1,14 +1,12 @@
 //! A metadata image as directories and files, with Kafka's names.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use vltava_config::{SecurityProtocol, java_double};
 use vltava_metadata::Image;
 use vltava_metadata::cluster::{Endpoint, SupportedFeatures};
-use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::features::METADATA_VERSION;
-use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
+use vltava_metadata::quotas::QuotaEntity;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::collect::CollectMap;
@@ -111,20 +109,27 @@ pub(super) fn build(image: &Image) -> Node {
     Node::directory([("image", Node::directory(parts)), ("local", Node::directory(local))])
 }
 
+/// A directory for each entity with quotas, named like `clientId(a)_user(b)`.
 fn quotas(image: &Image) -> Node {
-    let escape = |name: &str| name.replace('\\', "\\\\").replace('(', "\\(").replace(')', "\\)");
-    let kinds = [(keys::CLIENT_ID, "clientId"), (keys::IP, "ip"), (keys::USER, "user")];
-    let entity = |(entity, limits): (&QuotaEntity, &Arc<QuotaMap>)| {
-        let part = |(kind, called): &(&str, &str)| {
-            let name = entity.get(*kind)?;
-            Some(format!("{called}({})", name.as_deref().map_or("<default>".to_owned(), escape)))
-        };
-        let name = kinds.iter().filter_map(part).collect::<Vec<_>>().join("_");
-        let limits =
+    let entities = image.client_quotas.iter().map(|(entity, limits)| {
+        let files =
             limits.iter().map(|(key, limit)| (key.as_str(), Node::File(java_double(*limit))));
-        (name, Node::directory(limits))
-    };
-    Node::directory(image.client_quotas.iter().map(entity))
+        (quota_entity_name(entity), Node::directory(files))
+    });
+    Node::directory(entities)
+}
+
+fn quota_entity_name(entity: &QuotaEntity) -> String {
+    let mut parts = Vec::new();
+    for (kind, label) in [(keys::CLIENT_ID, "clientId"), (keys::IP, "ip"), (keys::USER, "user")] {
+        let Some(name) = entity.get(kind) else { continue };
+        let escaped = match name.as_deref() {
+            Some(name) => name.replace('\\', "\\\\").replace('(', "\\(").replace(')', "\\)"),
+            None => "<default>".to_owned(),
+        };
+        parts.push(format!("{label}({escaped})"));
+    }
+    parts.join("_")
 }
 
 /// The users of each SCRAM mechanism. The credentials themselves are never shown.
@@ -159,7 +164,7 @@ fn features(image: &Image) -> Node {
 }
 
 fn configs(image: &Image) -> Node {
-    let resource = |(kind, name, settings): (ResourceType, &Arc<str>, &Arc<ConfigMap>)| {
+    let resources = image.configs.iter().map(|(kind, name, settings)| {
         let title = if name.is_empty() {
             kind.name().to_owned()
         } else {
@@ -167,27 +172,21 @@ fn configs(image: &Image) -> Node {
         };
         let values = settings.iter().map(|(key, value)| (key.to_string(), Node::file(value)));
         (title, Node::directory(values))
-    };
-    Node::directory(image.configs.iter().map(resource))
+    });
+    Node::directory(resources)
 }
 
 fn endpoints(endpoints: &[Endpoint]) -> String {
-    let protocol = |id| {
-        SecurityProtocol::ALL
+    in_brackets(endpoints.iter().map(|endpoint| {
+        let protocol = SecurityProtocol::ALL
             .into_iter()
-            .find(|protocol| protocol.id() == id)
-            .unwrap_or(SecurityProtocol::SaslSsl)
-    };
-    let text = |endpoint: &Endpoint| {
+            .find(|protocol| protocol.id() == endpoint.security_protocol)
+            .unwrap_or(SecurityProtocol::SaslSsl);
         format!(
             "Endpoint(listenerName='{}', securityProtocol={}, host='{}', port={})",
-            endpoint.name,
-            protocol(endpoint.security_protocol),
-            endpoint.host,
-            endpoint.port
+            endpoint.name, protocol, endpoint.host, endpoint.port
         )
-    };
-    in_brackets(endpoints.iter().map(text))
+    }))
 }
 
 fn supported(features: &SupportedFeatures) -> String {

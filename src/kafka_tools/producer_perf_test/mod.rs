@@ -60,7 +60,8 @@ struct Options {
 }
 
 /// Reads and checks the options. The outer error is an invalid command line. The inner one is an
-/// exception that Kafka's tool would throw, such as for a bad property, and is reported differently.
+/// exception that Kafka's tool would throw, such as for a bad property, and is reported
+/// differently.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let long = |name| TOOL.number::<i64>(parsed, name);
     let records = long("num-records")?.unwrap_or_default();
@@ -151,7 +152,9 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
         }
         None => None,
     };
-    properties.extend(id.map(|id| ("transactional.id".to_owned(), id)));
+    if let Some(id) = id {
+        properties.push(("transactional.id".to_owned(), id));
+    }
     Ok(properties)
 }
 

@@ -7,7 +7,6 @@ use super::{Assignment, LogDirs, files, joined, plural, state, throttle};
 use vltava_client::admin::log_dirs;
 use vltava_client::admin::partitions::Refused;
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_tools::options::{Exception, Given};
@@ -219,11 +218,14 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
     } else {
         state::log_dirs(cluster, &target).await?
     };
-    let moves_back: LogDirs = dirs
-        .keys()
-        .filter(|replica| replica_dirs.future.contains_key(*replica))
-        .filter_map(|replica| Some((replica.clone(), replica_dirs.current.get(replica)?.clone())))
-        .collect_map();
+    let mut moves_back = LogDirs::new();
+    for replica in dirs.keys() {
+        if replica_dirs.future.contains_key(replica)
+            && let Some(current) = replica_dirs.current.get(replica)
+        {
+            moves_back.insert(replica.clone(), current.clone());
+        }
+    }
     if moves_back.is_empty() {
         // Kafka's tool prints no newline here either.
         say("None of the specified partition moves are active.");

@@ -95,11 +95,11 @@ fn entry(entry: &Value) -> Result<Entry, Exception> {
         None => vec![ANY.to_owned(); replicas.len()],
     };
     if dirs.len() != replicas.len() {
-        let listed = |names: Vec<String>| names.join(", ");
+        let replicas: Vec<_> = replicas.iter().map(ToString::to_string).collect();
         return Err(Exception::plain(format!(
             "The replicas [{}] and the log_dirs [{}] of {partition} differ in number",
-            listed(replicas.iter().map(ToString::to_string).collect()),
-            listed(dirs)
+            replicas.join(", "),
+            dirs.join(", ")
         )));
     }
     Ok((partition, replicas, dirs))

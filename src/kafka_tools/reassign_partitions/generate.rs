@@ -45,10 +45,10 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
 }
 
 fn parse_brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
-    let brokers = java::split(list, ',')
-        .into_iter()
-        .map(|text| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text)))
-        .collect::<Result<Vec<NodeId>, _>>()?;
+    let mut brokers: Vec<NodeId> = Vec::new();
+    for text in java::split(list, ',') {
+        brokers.push(java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text))?);
+    }
     match tool::duplicates(&brokers) {
         twice if twice.is_empty() => Ok(brokers),
         twice => Err(Exception::plain(format!(
@@ -70,8 +70,9 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
         return Err(Exception::plain(why));
     }
 
-    let topics =
-        by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));
+    // The number and the replication factor of each partition, by topic.
+    let factors = current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len())));
+    let topics = by_topic(factors);
     let mut proposed = Assignment::new();
     // The fixed seed makes the plan repeatable.
     let mut random = Random::new(0);

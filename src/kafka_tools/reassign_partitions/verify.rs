@@ -71,7 +71,8 @@ async fn verify_moves(
         let name = format!("{partition}-{node}");
         let current = replica_dirs.current.get(replica);
         let future = replica_dirs.future.get(replica);
-        // A move is over when the broker has no future replica, even if it ended in another directory.
+        // A move is over when the broker has no future replica, even if it ended in another
+        // directory.
         done &= current.is_some() && future.is_none();
 
         // The path in the file may have a slash at its end. Brokers leave that out.

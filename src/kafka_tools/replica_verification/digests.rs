@@ -14,8 +14,8 @@ const DIFFERENT: i32 = 1;
 /// The exit code if no replicas differ, but some could not be compared.
 const UNKNOWN: i32 = 2;
 
-/// Asks the leader of each partition of `topics` to compare its replicas, and prints those that differ
-/// or cannot be compared. Returns the exit code: 0 only if all are known to be equal.
+/// Asks the leader of each partition of `topics` to compare its replicas, and prints those that
+/// differ or cannot be compared. Returns the exit code: 0 only if all are known to be equal.
 pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
     let mut described = admin::topics::whole(cluster).await?.topics;
     described.sort_by(|left, right| left.name.cmp(&right.name));
@@ -49,8 +49,8 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
                 say("Unknown: --compare needs the permission Alter on the cluster.\n");
                 return Ok(UNKNOWN);
             };
-            // Equal and different partitions are done here. The other answers give the reason why the
-            // result is unknown.
+            // Equal and different partitions are done here. The other answers give the reason why
+            // the result is unknown.
             let why = match answer {
                 Answer::Different(difference) => {
                     different += 1;

@@ -66,7 +66,8 @@ fn print_state_note(group: &DescribedGroup) -> bool {
     group.group_state != "Dead"
 }
 
-/// Formats the table of a group's start offsets and lag. A partition without a position gets dashes.
+/// Formats the table of a group's start offsets and lag. A partition without a position gets
+/// dashes.
 fn offsets(
     group: &str,
     positions: &BTreeMap<TopicPartition, Option<Position>>,

@@ -10,7 +10,7 @@ use vltava_client::consumer::Reset;
 use vltava_client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::java::parse_integer;
-use vltava_protocol::types::TopicPartition;
+use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_tools::options::Exception;
 use vltava_tools::tool::property;
 use vltava_tools::{output, say, user_file};
@@ -161,27 +161,32 @@ async fn keep_stable(
     if property(&options.properties, "isolation.level").map(str::trim) != Some("read_committed") {
         return Ok(());
     }
-    let stable = known_offsets(cluster, offsets.keys().cloned(), LATEST, 1).await?;
+    let read_committed = 1;
+    let stable = known_offsets(cluster, offsets.keys().cloned(), LATEST, read_committed).await?;
     for (place, offset) in offsets {
-        let unknown = || Exception::plain(format!("The last stable offset of {place} is unknown."));
-        *offset = (*offset).min(*stable.get(place).ok_or_else(unknown)?);
+        let Some(last_stable) = stable.get(place) else {
+            return Err(Exception::plain(format!("The last stable offset of {place} is unknown.")));
+        };
+        *offset = (*offset).min(*last_stable);
     }
     Ok(())
 }
 
+fn parse_plan_line(line: &str) -> Option<(TopicPartition, Offset)> {
+    let (topic, numbers) = line.split_once(',')?;
+    let (partition, offset) = numbers.trim_end_matches(',').split_once(',')?;
+    Some((TopicPartition::new(topic, parse_integer(partition)?), parse_integer(offset)?))
+}
+
 /// Parses lines of `TOPIC,PARTITION,OFFSET`, which must name exactly these partitions.
 fn parse_plan(text: &str, partitions: &[TopicPartition]) -> Result<Offsets, Exception> {
-    let parse = |line: &str| {
-        let (topic, numbers) = line.split_once(',')?;
-        let (partition, offset) = numbers.trim_end_matches(',').split_once(',')?;
-        Some((TopicPartition::new(topic, parse_integer(partition)?), parse_integer(offset)?))
-    };
-
     let mut offsets = Offsets::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
-        let wrong =
-            || Exception::plain(format!("The line '{line}' is not TOPIC,PARTITION,OFFSET."));
-        let (place, offset) = parse(line).ok_or_else(wrong)?;
+        let Some((place, offset)) = parse_plan_line(line) else {
+            return Err(Exception::plain(format!(
+                "The line '{line}' is not TOPIC,PARTITION,OFFSET."
+            )));
+        };
         if !partitions.contains(&place) {
             return Err(Exception::plain(format!("{place} is no partition of --input-topics.")));
         }

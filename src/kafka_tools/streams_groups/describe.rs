@@ -104,9 +104,10 @@ fn tasks(name: &str, tasks: &[TaskIds]) -> String {
     if tasks.is_empty() {
         return String::new();
     }
-    let format_task =
-        |task: &TaskIds| format!("{}:[{}]; ", task.subtopology_id, joined(&task.partitions));
-    format!("{name}: {}", tasks.iter().map(format_task).collect::<String>())
+    let texts = tasks
+        .iter()
+        .map(|task| format!("{}:[{}]; ", task.subtopology_id, joined(&task.partitions)));
+    format!("{name}: {}", texts.collect::<String>())
 }
 
 fn assigned(prefix: &str, assignment: &Assignment) -> String {

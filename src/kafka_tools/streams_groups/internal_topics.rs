@@ -21,7 +21,8 @@ pub(super) fn find_for_group(group: &DescribedGroup) -> Vec<String> {
     let parts: &[Subtopology] =
         topology.and_then(|topology| topology.subtopologies.as_deref()).unwrap_or_default();
 
-    // A topic that the application reads as a source belongs to its user, even if it is a changelog too.
+    // A topic that the application reads as a source belongs to its user, even if it is a changelog
+    // too.
     let sources: Vec<_> = parts.iter().flat_map(|part| &part.source_topics).collect();
     let mut topics: Vec<_> = parts
         .iter()

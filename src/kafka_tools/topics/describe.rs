@@ -177,8 +177,8 @@ async fn by_name(
     Ok(topics)
 }
 
-/// Describes the topics `names` and adds them to `topics`. A response has at most `limit` partitions,
-/// and a cursor that says where the next request continues.
+/// Describes the topics `names` and adds them to `topics`. A response has at most `limit`
+/// partitions, and a cursor that says where the next request continues.
 async fn describe_in_pages(
     cluster: &mut Cluster,
     names: &[String],
@@ -190,10 +190,10 @@ async fn describe_in_pages(
         let after = cursor.as_ref().map(|cursor| cursor.topic_name.as_str());
         let remaining =
             names.iter().filter(|name| after.is_none_or(|after| name.as_str() >= after));
+        let requested =
+            remaining.map(|name| TopicRequest { name: name.clone(), ..Default::default() });
         let request = DescribeTopicPartitionsRequest {
-            topics: remaining
-                .map(|name| TopicRequest { name: name.clone(), ..Default::default() })
-                .collect(),
+            topics: requested.collect(),
             response_partition_limit: limit,
             cursor: cursor.take(),
             ..Default::default()
@@ -236,7 +236,7 @@ async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), 
     let request =
         settings::describe_request(TOPIC, topics.iter().map(|topic| &topic.name), Scope::All);
     let mut topics =
-        BTreeMap::from_iter(topics.iter_mut().map(|topic| (topic.name.clone(), topic)));
+        topics.iter_mut().map(|topic| (topic.name.clone(), topic)).collect::<BTreeMap<_, _>>();
     for result in cluster.call(&request).await?.results {
         let Some(topic) = topics.get_mut(&result.resource_name) else { continue };
         let configs = result.configs.into_iter().map(|config| {
@@ -253,7 +253,7 @@ async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), 
 /// Adds the reassignments in progress. A node that refuses the request is taken to have none.
 async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
     let mut topics =
-        BTreeMap::from_iter(topics.iter_mut().map(|topic| (topic.name.clone(), topic)));
+        topics.iter_mut().map(|topic| (topic.name.clone(), topic)).collect::<BTreeMap<_, _>>();
     for (place, moving) in partitions::reassignments(cluster, TIMEOUT_MS).await.unwrap_or_default()
     {
         let topic = topics.get_mut(&place.topic);

@@ -124,8 +124,8 @@ fn spare_lookalikes(
         }
     }
 
-    // One exception keeps Kafka's scripts working: if no topic has the name itself, `--alter` takes it
-    // as a pattern. `--delete` never does, since the guess could destroy data.
+    // One exception keeps Kafka's scripts working: if no topic has the name itself, `--alter` takes
+    // it as a pattern. `--delete` never does, since the guess could destroy data.
     let is_pattern =
         options.action == Action::Alter && convention::is_kafkas() && spared.len() == matched.len();
     if !spared.is_empty() && !is_pattern {

@@ -84,13 +84,11 @@ async fn partitions_of(
         let checked = ClientError::check(topic.error_code, None);
         checked.map_err(|error| failed("Failed to describe 1 topics", error))?;
         let name = topic.name.unwrap_or_default();
-        let on_broker = topic
-            .partitions
-            .iter()
-            .filter(|partition| broker_id.is_none_or(|id| partition.replica_nodes.contains(&id)));
-        partitions.extend(
-            on_broker.map(|partition| TopicPartition::new(name.clone(), partition.partition_index)),
-        );
+        for partition in &topic.partitions {
+            if broker_id.is_none_or(|id| partition.replica_nodes.contains(&id)) {
+                partitions.push(TopicPartition::new(name.clone(), partition.partition_index));
+            }
+        }
     }
     Ok(partitions)
 }
@@ -106,11 +104,12 @@ async fn find_old_transactions(
     let mut old = Vec::new();
     for partition in partitions {
         let now = Clock::System.now();
-        let states = producers(cluster, partition, broker_id).await?;
-        let is_old = |state: &ProducerState| {
-            state.current_txn_start_offset >= 0 && now - state.last_timestamp > timeout_ms
-        };
-        old.extend(states.into_iter().filter(is_old).map(|state| (partition.clone(), state)));
+        for state in producers(cluster, partition, broker_id).await? {
+            let is_open = state.current_txn_start_offset >= 0;
+            if is_open && now - state.last_timestamp > timeout_ms {
+                old.push((partition.clone(), state));
+            }
+        }
     }
     Ok(old)
 }

@@ -238,7 +238,8 @@ pub(crate) async fn producers(
         let leader = cluster.leader(&partition.topic, partition.partition);
         // The given broker is asked even if it is a follower: it knows the producers of its own log.
         let node = match broker_id {
-            // For an unknown broker, fail at once with the error that Kafka's tool gives after its timeout.
+            // For an unknown broker, fail at once with the error that Kafka's tool gives after its
+            // timeout.
             Some(id) if cluster.nodes().all(|node| node.id != id) => {
                 let why = "Timed out waiting for a node assignment. Call: describeProducers(api=DESCRIBE_PRODUCERS)";
                 return Err(ClientError::Timeout(why.to_owned()));

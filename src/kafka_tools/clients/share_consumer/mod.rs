@@ -226,8 +226,8 @@ impl ShareConsumer {
         }
     }
 
-    /// Refreshes the topic's metadata, which `cluster` caches, if that is due. A transient error only
-    /// schedules a retry. Fails if the error is permanent.
+    /// Refreshes the topic's metadata, which `cluster` caches, if that is due. A transient error
+    /// only schedules a retry. Fails if the error is permanent.
     async fn refresh_if_due(&mut self) -> Result<(), Exception> {
         if Instant::now() < self.next_refresh {
             return Ok(());
@@ -272,8 +272,8 @@ impl ShareConsumer {
     /// Fetches from every leader without a fetch in flight, and removes the partitions from the sessions of former
     /// leaders.
     async fn start_fetches(&mut self) -> Result<(), ClientError> {
-        // The partitions to fetch from each node. A node that has a session but leads none of them gets an
-        // empty set, so that its next fetch removes them from the session.
+        // The partitions to fetch from each node. A node that has a session but leads none of them
+        // gets an empty set, so that its next fetch removes them from the session.
         let mut by_leader: BTreeMap<NodeId, BTreeSet<TopicIdPartition>> =
             self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect_map();
         for place in self.member.assigned() {
@@ -307,7 +307,8 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Sends `node` a fetch for `partitions`, with the pending acknowledgements. A task in `fetches`
+    /// Sends `node` a fetch for `partitions`, with the pending acknowledgements. A task in
+    /// `fetches`
     /// waits for the response.
     async fn start_fetch(
         &mut self,

@@ -135,6 +135,11 @@ impl Session {
             });
         let forgotten = group_by_topic(&forgotten, |place| place.partition).into_iter();
 
+        let forgotten_topics = forgotten.map(|(topic_id, partitions)| ForgottenTopic {
+            topic_id,
+            partitions,
+            ..Default::default()
+        });
         let config = &settings.config;
         let request = ShareFetchRequest {
             group_id: Some(settings.group.clone()),
@@ -147,13 +152,7 @@ impl Session {
             batch_size: config.max_poll_records(),
             share_acquire_mode: settings.acquire_mode(),
             topics: topics.collect(),
-            forgotten_topics_data: forgotten
-                .map(|(topic_id, partitions)| ForgottenTopic {
-                    topic_id,
-                    partitions,
-                    ..Default::default()
-                })
-                .collect(),
+            forgotten_topics_data: forgotten_topics.collect(),
             ..Default::default()
         };
         (request, carried)
