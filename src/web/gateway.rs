@@ -120,8 +120,9 @@ impl Gateway {
             return Ok(login);
         }
 
-        // The client is anonymous, which is enough if nothing in the broker authenticates. Use the current
-        // configuration: a listener with authentication may have been added since the start.
+        // The client is anonymous, which is enough if nothing in the broker authenticates. Use the
+        // current configuration: a listener with authentication may have been added since the
+        // start.
         let config = access.spec.registry.context().config.load_full();
         if !access.has_users() && !is_secured(&config) {
             return Ok(login);

@@ -40,11 +40,11 @@ pub type Users = Arc<dyn Fn() -> Option<Arc<ListenerSecurity>> + Send + Sync>;
 /// certificate.
 pub(crate) fn authenticates_clients(config: &Config, listener: &Listener) -> bool {
     let protocol = listener.security_protocol;
-    let key = "ssl.client.auth";
-    let is_required = |mode: String| mode.eq_ignore_ascii_case("required");
     protocol.has_sasl()
         || (protocol.has_tls()
-            && config.of_listener(&listener.name, None, key).is_some_and(is_required))
+            && config
+                .of_listener(&listener.name, None, "ssl.client.auth")
+                .is_some_and(|mode| mode.eq_ignore_ascii_case("required")))
 }
 
 /// Whether any listener of the broker authenticates its clients.
@@ -152,9 +152,9 @@ impl Login {
         Some((grant.borrow().as_ref()?.mechanism, user, password))
     }
 
-    /// Checks that the login is still valid. If its grant is out of date, the stored credentials are
-    /// checked again. After they have been refused once, the login stays invalid. `logins` is `None` if
-    /// the listener has no users.
+    /// Checks that the login is still valid. If its grant is out of date, the stored credentials
+    /// are checked again. After they have been refused once, the login stays invalid. `logins` is
+    /// `None` if the listener has no users.
     pub(super) async fn renew(
         &self,
         logins: Option<&Logins>,
@@ -223,10 +223,8 @@ impl Logins {
     ) -> Result<Login, Refusal> {
         let grant = self.grant(context, &credentials, address).await?;
         let principal = grant.principal.clone();
-        Ok(Login {
-            principal,
-            proof: Proof::Credentials(credentials, Box::new(RefCell::new(Some(grant)))),
-        })
+        let grant = Box::new(RefCell::new(Some(grant)));
+        Ok(Login { principal, proof: Proof::Credentials(credentials, grant) })
     }
 
     /// Returns the grant for `credentials`, from the cache if possible. Otherwise checks them,
@@ -243,8 +241,9 @@ impl Logins {
             return Ok(grant);
         }
 
-        // Hashing a password is slow. So one address runs one check at a time, of which the listener allows
-        // only a few at once. The first gate keeps one user's attempts from filling the address's queue.
+        // Hashing a password is slow. So one address runs one check at a time, of which the
+        // listener allows only a few at once. The first gate keeps one user's attempts from filling
+        // the address's queue.
         let user_gate = self.gates.of(&format!("{address} {user}"), || Semaphore::new(1));
         let address_gate = self.gates.of(&address.to_string(), || Semaphore::new(1));
         let permits = match credentials {

@@ -47,7 +47,8 @@ pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Opti
     let others: Vec<_> =
         image.cluster.alive_brokers().filter(|broker| broker.id != node.id).collect();
 
-    // Whether any broker runs Kafka is cached while the same brokers are alive with the same epochs.
+    // Whether any broker runs Kafka is cached while the same brokers are alive with the same
+    // epochs.
     let brokers: Vec<_> = others.iter().map(|broker| (broker.id, broker.epoch)).collect();
     let cached_has_kafka = node
         .programs
@@ -69,7 +70,8 @@ pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Opti
         Some(host_port(&endpoint.host, endpoint.port))
     };
     if cached_has_kafka.is_none() {
-        // Ask each broker what it runs. If one does not answer, the result is valid only for a while.
+        // Ask each broker what it runs. If one does not answer, the result is valid only for a
+        // while.
         let asking = others.iter().map(|broker| is_kafka(address(broker.id), settings.clone()));
         let answers = together(asking).await;
         let has_kafka = answers.contains(&Some(true));

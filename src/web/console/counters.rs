@@ -82,7 +82,9 @@ pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
     });
     let mut ends: Ends = places.map(|place| (place, None)).collect_map();
     let end_offsets = offsets(cluster, ends.keys().cloned(), LATEST).await?;
-    ends.extend(end_offsets.into_iter().map(|(place, end)| (place, Some(end))));
+    for (place, end) in end_offsets {
+        ends.insert(place, Some(end));
+    }
 
     let behind = behind(&ends, &committed).into_iter().cloned();
     let starts = offsets(cluster, behind, EARLIEST).await?;

@@ -73,8 +73,8 @@ impl<'a> FieldSearch<'a> {
         self.skipped.into_inner()
     }
 
-    /// Reads `stretches`, each a range of offsets in one partition, and keeps the matching records in
-    /// them, rendered by `render`. The bytes of the first reading are subtracted from `budget`.
+    /// Reads `stretches`, each a range of offsets in one partition, and keeps the matching records
+    /// in them, rendered by `render`. The bytes of the first reading are subtracted from `budget`.
     ///
     /// Returns false, and uses none of the budget, if `may_shrink` is set and the ranges have too
     /// much to decode at once. The caller must then try shorter ranges.

@@ -58,9 +58,9 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
     let mut places: BTreeSet<_> = committed.keys().cloned().chain(assigned).collect();
     // The other partitions of these topics count too: a member may have ended before its first commit there.
     for topic in topics::refresh(cluster, &places).await? {
-        let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
-        places
-            .extend(partitions.map(|partition| TopicPartition::new(topic_name(&topic), partition)));
+        for partition in &topic.partitions {
+            places.insert(TopicPartition::new(topic_name(&topic), partition.partition_index));
+        }
     }
 
     let starts = offsets(cluster, places.iter().cloned(), EARLIEST).await?;

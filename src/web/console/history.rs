@@ -39,16 +39,16 @@ impl History {
     /// Adds a sample, and drops those that are too old. `has_lags` is false if the coordinators did
     /// not answer, so that `counters` lacks the groups.
     pub(super) fn add(&mut self, now_ms: Millis, counters: Counters, has_lags: bool) {
-        // A series is named by its group and its topic. Without a group it counts the topic's records, and
-        // with one it is the group's lag there.
+        // A series is named by its group and its topic. Without a group it counts the topic's
+        // records, and with one it is the group's lag there.
         let records = counters.topics.into_iter().map(|(topic, sum)| ((None, topic), sum));
         let lags = counters.groups.into_iter().flat_map(|(group, lags)| {
             lags.into_iter()
                 .map(move |(topic, lag)| ((Some(group.clone()), topic), lag.map(|lag| lag.records)))
         });
 
-        // A series stores only the changes of its value. One that the sample lacks belongs to a deleted
-        // topic or group, and is dropped.
+        // A series stores only the changes of its value. One that the sample lacks belongs to a
+        // deleted topic or group, and is dropped.
         let mut old = std::mem::take(&mut self.series);
         for (name, value) in records.chain(lags) {
             let mut changes = old.remove(&name).unwrap_or_default();
@@ -97,7 +97,8 @@ impl History {
     /// series asked for. `visible` is the user's own response to `counters`: series that it lacks
     /// are left out, because the user may not see them.
     pub(super) fn points(&self, asked: &Asked, visible: &Value, now_ms: Millis) -> Value {
-        // The page asks for `lag` or for records, of everything, or after a colon of one group or topic.
+        // The page asks for `lag` or for records, of everything, or after a colon of one group or
+        // topic.
         let (kind, only) = match asked.series.split_once(':') {
             Some((kind, name)) => (kind, Some(name)),
             None => (&*asked.series, None),

@@ -28,11 +28,9 @@ impl Lag {
         }
         let start = start?;
         let records = (end - committed.unwrap_or(start).max(start)).max(0);
-        Some(Self {
-            records,
-            deleted: committed.map_or(0, |committed| (start - committed).max(0)),
-            uncommitted: usize::from(committed.is_none() && records > 0),
-        })
+        let deleted = committed.map_or(0, |committed| (start - committed).max(0));
+        let is_uncommitted = committed.is_none() && records > 0;
+        Some(Self { records, deleted, uncommitted: usize::from(is_uncommitted) })
     }
 
     pub(super) const fn plus(self, other: Self) -> Self {

@@ -18,7 +18,6 @@ use super::topics::{find_topic, offsets};
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::field::Field;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
@@ -106,18 +105,21 @@ async fn fetch_bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, F
     let places = || chosen.iter().map(|partition| TopicPartition::new(&asked.topic, *partition));
     let begins = offsets(cluster, places(), EARLIEST).await?;
     let ends = offsets(cluster, places(), LATEST).await?;
-    let bounds: Bounds = places()
-        .filter_map(|place| Some((place.partition, (*begins.get(&place)?, *ends.get(&place)?))))
-        .collect_map();
+    let mut bounds = Bounds::new();
+    for place in places() {
+        if let (Some(begin), Some(end)) = (begins.get(&place), ends.get(&place)) {
+            bounds.insert(place.partition, (*begin, *end));
+        }
+    }
     if bounds.is_empty() {
         return Err(Fault::unknown("No partition of the topic can be read."));
     }
     Ok(bounds)
 }
 
-/// Returns the direction of the search, and the offset at which it begins in each partition. `bounds`
-/// has the first and the end offset of each partition. `asked.at` is a time or an offset, as
-/// `asked.from` says.
+/// Returns the direction of the search, and the offset at which it begins in each partition.
+/// `bounds` has the first and the end offset of each partition. `asked.at` is a time or an offset,
+/// as `asked.from` says.
 async fn starting_point(
     cluster: &mut Cluster,
     asked: &Search,
@@ -217,8 +219,8 @@ pub(super) async fn search(
             records.extend(stretch.into_records());
         }
 
-        // A backward search advances only when it has read a whole range. If the budget ran out before
-        // any partition advanced, start again with much shorter ranges.
+        // A backward search advances only when it has read a whole range. If the budget ran out
+        // before any partition advanced, start again with much shorter ranges.
         if budget == 0 && span > 1 && edges == start_edges {
             span = (span / 16).max(1);
             span_max = span;

@@ -74,7 +74,8 @@ pub(super) async fn describe(
     let names = asked.groups.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
     let given = Principal::of(&asked.principal);
     let given = match given.as_str().strip_prefix(GROUP) {
-        // Roles reach a group only through a login that is in it, so a group is made its own member.
+        // Roles reach a group only through a login that is in it, so a group is made its own
+        // member.
         Some(group) => given.clone().in_groups(Groups::new([group]).map_err(Fault::wrong)?),
         None => given.clone().in_groups(Groups::new(names).map_err(Fault::wrong)?),
     };

@@ -176,24 +176,15 @@ fn header_name(bytes: &[u8]) -> String {
 
 /// Decodes a record of a coordinator's internal topic.
 fn decode_internal(topic: &str, record: &Record<'_>) -> Option<Value> {
-    let parts = || {
-        let value = record.value.map(Bytes::copy_from_slice);
-        Some((Bytes::copy_from_slice(record.key?), value))
-    };
+    if !matches!(topic, OFFSETS_TOPIC | TRANSACTION_TOPIC | SHARE_TOPIC) {
+        return None;
+    }
+    let key = Bytes::copy_from_slice(record.key?);
+    let value = record.value.map(Bytes::copy_from_slice);
     match topic {
-        OFFSETS_TOPIC => {
-            let (key, value) = parts()?;
-            readable::group(key, value, |_| true).ok()?
-        }
-        TRANSACTION_TOPIC => {
-            let (key, value) = parts()?;
-            readable::transaction(key, value).ok()?
-        }
-        SHARE_TOPIC => {
-            let (key, value) = parts()?;
-            readable::share(key, value).ok()?
-        }
-        _ => None,
+        OFFSETS_TOPIC => readable::group(key, value, |_| true).ok()?,
+        TRANSACTION_TOPIC => readable::transaction(key, value).ok()?,
+        _ => readable::share(key, value).ok()?,
     }
 }
 

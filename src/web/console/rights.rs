@@ -90,9 +90,9 @@ pub(super) struct Grant {
     names: BTreeMap<String, String>,
 }
 
-/// Adds the ACLs of a preset, as `vltava acls --preset` does. A preset is a named set of operations for
-/// each type of resource. It applies to the resources in `asked.names`, or, if it `is_for_all`, to
-/// everything in the cluster.
+/// Adds the ACLs of a preset, as `vltava acls --preset` does. A preset is a named set of operations
+/// for each type of resource. It applies to the resources in `asked.names`, or, if it `is_for_all`,
+/// to everything in the cluster.
 pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result<Value, Fault> {
     let preset = presets::find(&asked.preset).map_err(Fault::wrong)?;
     let wrong = |why: &str| Fault::wrong(format!("{} {why}.", preset.name));

@@ -89,7 +89,9 @@ async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
     let (mut ends, mut starts) = local_offsets(context);
     let unknown_ends = ends.iter().filter(|(_, end)| end.is_none()).map(|(place, _)| place.clone());
     let remote_ends = ask_leaders(cluster, unknown_ends.collect(), LATEST).await;
-    ends.extend(remote_ends.into_iter().map(|(place, end)| (place, Some(end))));
+    for (place, end) in remote_ends {
+        ends.insert(place, Some(end));
+    }
     let unknown_starts =
         behind(&ends, &committed).into_iter().filter(|place| !starts.contains_key(*place));
     let remote_starts = ask_leaders(cluster, unknown_starts.cloned().collect(), EARLIEST).await;

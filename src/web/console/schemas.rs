@@ -235,8 +235,8 @@ fn take_framed(piece: &mut Value) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
     Some((bytes(0), bytes(1)?))
 }
 
-/// Decodes the keys and values in `records` that `render_with_framing` has marked as having a schema.
-/// Each gets the field `schema`, with its JSON cut at `bytes_max`, or with an error.
+/// Decodes the keys and values in `records` that `render_with_framing` has marked as having a
+/// schema. Each gets the field `schema`, with its JSON cut at `bytes_max`, or with an error.
 pub(super) async fn decode(
     schemas: &Schemas,
     topic: &str,

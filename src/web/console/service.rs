@@ -73,8 +73,9 @@ pub async fn serve_console(
     let clock = registry.context().clock.clone();
     let users = spec.users.clone();
     let access = Access::new("console", spec);
+    let sign_on = gate.provider.clone().map(|provider| SignOn::new(provider, access.clone()));
     let service = Rc::new(Service {
-        sign_on: gate.provider.clone().map(|provider| SignOn::new(provider, access.clone())),
+        sign_on,
         access,
         sessions: Sessions::new(id, gate.needs_login(), clock.monotonic()),
         history: RefCell::default(),
@@ -182,7 +183,8 @@ impl Service {
         let caller =
             Caller { principal: session.login().principal.clone(), address: connection.address };
         let calling = async {
-            // The user's share limits memory and concurrent calls, and the ticket is this call's part of it.
+            // The user's share limits memory and concurrent calls, and the ticket is this call's
+            // part of it.
             let share = self.node.registry.share(&caller);
             let Some(mut ticket) = Ticket::take(share, upload.peer()).await else {
                 return to_http(Err(Fault::busy()).into(), None);
@@ -297,7 +299,8 @@ impl Service {
         let schemas = registry.is_used().then(|| local_registry::schemas(registry, caller));
 
         let routed = session.with_cluster(registry, caller, &login, async |cluster| {
-            // Brokers that run Apache Kafka do not let this node act for the user, who then logs in there.
+            // Brokers that run Apache Kafka do not let this node act for the user, who then logs in
+            // there.
             let mut with_user_login =
                 Box::pin(beside_kafka::cluster(&self.node, &login, caller)).await;
             let cluster = with_user_login.as_mut().unwrap_or(cluster);
@@ -327,13 +330,13 @@ impl Service {
     /// The response to the call `session`: the ways to log in, and the user if there is a session.
     fn describe(&self, session: Option<&Session>) -> Value {
         let gate = &self.node.gate;
-        let user = |session: &Session| {
+        let user = session.map(|session| {
             if gate.needs_login() {
                 session.login().principal.as_str().to_owned()
             } else {
                 String::new()
             }
-        };
+        });
         let context = self.node.registry.context();
         let name = context.config.load().console_cluster_name().to_owned();
         json!({
@@ -342,7 +345,7 @@ impl Service {
             "passwords": gate.takes_passwords,
             "tokens": gate.takes_tokens,
             "signOn": self.sign_on.as_ref().map(|sign_on| sign_on.address()),
-            "user": session.map(user),
+        "user": user,
         "groups": session.map(|session| Value::from_iter(session.login().principal.groups().names())),
             "token": session.map(|session| &session.token),
             "version": env!("CARGO_PKG_VERSION"),

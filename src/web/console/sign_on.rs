@@ -130,7 +130,8 @@ impl SignOn {
         drop(permits);
         let tokens = tokens.map_err(login_fault)?;
 
-        // Without a refresh token no refresh is ever due, and the session ends with its access token.
+        // Without a refresh token no refresh is ever due, and the session ends with its access
+        // token.
         let due_ms = match tokens.refresh {
             Some(_) => self.due_ms(&tokens, asked_ms),
             None => {

@@ -149,7 +149,8 @@ impl Stretch {
                 break;
             }
 
-            // As a `read_committed` consumer does, follow which producers are in an aborted transaction.
+            // As a `read_committed` consumer does, follow which producers are in an aborted
+            // transaction.
             let header = batch.header();
             while let Some(transaction) =
                 aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())

@@ -73,8 +73,8 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
         .await?
     };
 
-    // A producer that no coordinator lists may only be hidden from this user. Its transaction counts
-    // as hanging only if the user may see all transactions.
+    // A producer that no coordinator lists may only be hidden from this user. Its transaction
+    // counts as hanging only if the user may see all transactions.
     let has_unlisted =
         open.iter().any(|transaction| !owners.contains_key(&transaction.producer_id));
     let sees_all = has_unlisted && sees_all_transactions(cluster).await?;
@@ -138,9 +138,8 @@ async fn find_open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
 pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Result<Value, Fault> {
     // Check again, since the page may be stale, and the producer at work on its next transaction.
     let listed = list(cluster, now).await?;
-    let rows = listed["open"].as_array();
-    let row = rows
-        .and_then(|rows| rows.iter().find(|row| row["isLong"] == true && is_row_of(row, asked)));
+    let mut rows = listed["open"].as_array().into_iter().flatten();
+    let row = rows.find(|row| row["isLong"] == true && is_row_of(row, asked));
     let id = row
         .and_then(|row| row["transactionalId"].as_str())
         .ok_or_else(|| Fault::wrong("This transaction has ended, or has only just begun."))?;
@@ -175,9 +174,8 @@ pub(super) async fn abort(
     find_topic(cluster, &asked.topic).await?;
     // Check again, since the page may be stale: a marker would end the producer's next transaction.
     let listed = list(cluster, now).await?;
-    let still_hangs = listed["open"]
-        .as_array()
-        .is_some_and(|rows| rows.iter().any(|row| row["hangs"] == true && is_row_of(row, asked)));
+    let mut rows = listed["open"].as_array().into_iter().flatten();
+    let still_hangs = rows.any(|row| row["hangs"] == true && is_row_of(row, asked));
     if !still_hangs {
         return Err(Fault::wrong("This transaction does not hang any more."));
     }

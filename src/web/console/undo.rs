@@ -21,8 +21,9 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(Survey::take(cluster, None).await?.to_json())
 }
 
-/// Plans how to undo a change, and carries the plan out if it equals the one that the user
-/// confirmed.
+/// Undoes a destructive act, such as the deletion of a topic, in two calls. The first returns the
+/// plan: its steps and warnings. The second sends that plan back as `confirmed`, and it is carried
+/// out only if it is still the same.
 pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     let survey = Survey::take(cluster, None).await?;
     let entry = survey

@@ -151,8 +151,9 @@ impl Answer {
         Self { status: 200, content: Content::Pieces(pieces), media_type: None, sent: None }
     }
 
-    /// Converts the answer to an HTTP reply. `ticket` reserves the memory of the body until it is sent,
-    /// and only a short refusal comes without one. If the body does not fit, the reply is "busy".
+    /// Converts the answer to an HTTP reply. `ticket` reserves the memory of the body until it is
+    /// sent, and only a short refusal comes without one. If the body does not fit, the reply is
+    /// "busy".
     pub(super) fn into_reply(self, default_type: &'static str, ticket: Option<Ticket>) -> Reply {
         let (body, time_max) = match (self.content, ticket) {
             (Content::Pieces(pieces), ticket) => {

@@ -88,7 +88,8 @@ impl Clients {
 
     /// Returns the pool of `caller`, and creates it if necessary.
     fn user(&self, caller: &Caller) -> Rc<User> {
-        // Connections are shared only by callers with the same rights, and all of these can change them.
+        // Connections are shared only by callers with the same rights, and all of these can change
+        // them.
         let principal = &caller.principal;
         let key = (
             principal.as_str().to_owned(),

@@ -131,7 +131,8 @@ fn write(
                     handout.records.push(b',');
                     handout.records.extend_from_slice(text.as_bytes());
                 }
-                // The response is full, time is up, or the record cannot be read. Only the last is an error.
+                // The response is full, time is up, or the record cannot be read. Only the last is
+                // an error.
                 left_out => {
                     handout.stop = left_out.err();
                     is_cut = true;

@@ -208,9 +208,9 @@ impl Instance {
             Some(consumer) => assigned(consumer).await?.unwrap_or_default(),
             None => Vec::new(),
         };
-        let places =
+        let partitions =
             places.iter().map(|place| json!({"topic": place.topic, "partition": place.partition}));
-        Ok(json!({"partitions": places.collect::<Vec<_>>()}).into())
+        Ok(json!({"partitions": partitions.collect::<Vec<_>>()}).into())
     }
 
     /// Moves the consumer's positions. `starts` gets the assigned partitions, and returns the new

@@ -150,8 +150,8 @@ async fn route(call: &mut Call<'_>, upload: Upload) -> Result<Answer, Failure> {
     }
 
     call.body = call.ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await?;
-    // Parsed JSON takes far more memory than its text, so the values are counted. Calls that produce
-    // records may have more of them.
+    // Parsed JSON takes far more memory than its text, so the values are counted. Calls that
+    // produce records may have more of them.
     let values = values_in(&call.body);
     let has_records = matches!(path[..], ["topics", ..] | [.., "records:batch"]);
     if values > VALUES_MAX && !has_records {

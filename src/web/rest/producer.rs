@@ -337,12 +337,12 @@ async fn send_round(
             .flat_map(|topic| topic.partition_responses)
             .map(|partition| (partition.index, partition))
             .collect();
-        let lost = || ClientError::api(ErrorCode::NetworkException.code(), Some(why.clone()));
-        responses.extend(
-            partitions
-                .into_iter()
-                .map(|partition| (partition, answers.remove(&partition).ok_or_else(lost))),
-        );
+        for partition in partitions {
+            let response = answers.remove(&partition).ok_or_else(|| {
+                ClientError::api(ErrorCode::NetworkException.code(), Some(why.clone()))
+            });
+            responses.push((partition, response));
+        }
     }
     responses
 }
@@ -393,9 +393,9 @@ impl PartitionQueue {
         let is_retriable = is_transient(&error);
         let failure = Failure::from(error);
 
-        // After these errors, and after any error that follows one of them, the batch may have been written.
-        // It can only be sent again as it is, or be given up with its producer id: another batch with its
-        // sequence number would be acknowledged as a duplicate, and lost.
+        // After these errors, and after any error that follows one of them, the batch may have been
+        // written. It can only be sent again as it is, or be given up with its producer id: another
+        // batch with its sequence number would be acknowledged as a duplicate, and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
         if is_retriable || is_unclear || self.unresolved_error.is_some() {
             self.batches.push_front(batch);
@@ -448,8 +448,9 @@ impl PartitionQueue {
         self.unresolved_error = None;
     }
 
-    /// Handles a `batch`, a list of indexes into `outcomes`, that the leader has refused. Fails the records
-    /// that the leader names as `culprits`, and sends the others again. If it names none, all fail.
+    /// Handles a `batch`, a list of indexes into `outcomes`, that the leader has refused. Fails the
+    /// records that the leader names as `culprits`, and sends the others again. If it names none,
+    /// all fail.
     fn refuse(
         &mut self,
         mut batch: Vec<usize>,
@@ -464,7 +465,8 @@ impl PartitionQueue {
             {
                 let specific =
                     culprit.batch_index_error_message.map(|why| Failure::new(failure.code, why));
-                outcomes[number] = Some(Err(specific.unwrap_or_else(|| failure.clone())));
+                let failure = specific.unwrap_or_else(|| failure.clone());
+                outcomes[number] = Some(Err(failure));
             }
         }
 

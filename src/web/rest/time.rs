@@ -17,10 +17,13 @@ impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = <&serde_json::value::RawValue>::deserialize(deserializer)?.get();
         let time = json.parse().ok().or_else(|| parse(&serde_json::from_str::<String>(json).ok()?));
-        let wrong = || {
-            D::Error::invalid_value(Unexpected::Other("time"), &"one such as 2026-01-31T12:00:00Z")
-        };
-        time.filter(|time| *time >= 0).map(Self).ok_or_else(wrong)
+        match time {
+            Some(time) if time >= 0 => Ok(Self(time)),
+            _ => Err(D::Error::invalid_value(
+                Unexpected::Other("time"),
+                &"one such as 2026-01-31T12:00:00Z",
+            )),
+        }
     }
 }
 

@@ -175,14 +175,14 @@ impl Creation<'_> {
             }
         };
 
+        let auto_commit = setting("auto.commit.enable", self.auto_commit)?.unwrap_or(true);
+        let min_bytes = setting::<i32>("fetch.min.bytes", self.min_bytes)?.unwrap_or(1);
         Ok(Settings {
             group: Some(group.to_owned()),
             reset,
             committed_only,
-            auto_commit: setting("auto.commit.enable", self.auto_commit)?.unwrap_or(true),
-            min_bytes: setting::<i32>("fetch.min.bytes", self.min_bytes)?
-                .unwrap_or(1)
-                .clamp(1, FETCH_BYTES),
+            auto_commit,
+            min_bytes: min_bytes.clamp(1, FETCH_BYTES),
             // Short timeouts: an instance can always rejoin at once, and the group should not wait long for one whose
             // broker has died.
             heartbeat_interval: Duration::from_secs(1),
@@ -221,7 +221,8 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     // Check the rights first, so that a user who may not see the group takes no slot.
     call.client().await?.cluster().coordinator(CoordinatorKind::Group, group).await?;
 
-    // Forget the instances that have ended, and take a slot within the broker's and the user's limits.
+    // Forget the instances that have ended, and take a slot within the broker's and the user's
+    // limits.
     let instances = &call.shared.instances;
     let mut open = instances.open.borrow_mut();
     open.retain(|_, handle| !handle.commands.is_closed());
@@ -430,9 +431,8 @@ struct Subscription {
 /// Validates a subscription. An empty list of topics gives `None`, which unsubscribes.
 fn subscription(asked: Subscription) -> Result<Option<Subject>, Failure> {
     match (asked.topics, asked.topic_pattern) {
-        (Some(topics), None) => {
-            Ok((!topics.is_empty()).then(|| Subject::Topics(topics.into_iter().collect())))
-        }
+        (Some(topics), None) if topics.is_empty() => Ok(None),
+        (Some(topics), None) => Ok(Some(Subject::Topics(topics.into_iter().collect()))),
         (None, Some(pattern))
             if pattern.len() <= NAME_BYTES_MAX && Pattern::new(&pattern).is_some() =>
         {
@@ -497,26 +497,34 @@ fn commits(asked: Offsets) -> Result<Option<Vec<Commit>>, Failure> {
     if asked.timestamps.is_some() {
         return Err(Failure::wrong("A commit takes offsets, not timestamps."));
     }
-    let commit = |place: Place| {
-        Ok((place.topic_partition(), place.offset(-1)? + 1, place.metadata.unwrap_or_default()))
-    };
-    asked.offsets.map(|BoundedList(places)| places.into_iter().map(commit).collect()).transpose()
+    let Some(BoundedList(places)) = asked.offsets else { return Ok(None) };
+    let mut commits = Vec::new();
+    for place in places {
+        commits.push((
+            place.topic_partition(),
+            place.offset(-1)? + 1,
+            place.metadata.unwrap_or_default(),
+        ));
+    }
+    Ok(Some(commits))
 }
 
 /// Converts the body of a seek: new positions by offset, and by timestamp.
 fn positions(asked: Offsets) -> Result<Vec<(TopicPartition, Start)>, Failure> {
-    let offsets = asked
-        .offsets
-        .iter()
-        .flat_map(|list| &list.0)
-        .map(|place| Ok((place.topic_partition(), Start::At(place.offset(0)?))));
-    let times = asked.timestamps.iter().flat_map(|list| &list.0).map(|place| {
-        let missing = || {
-            Failure::wrong(format!("The partition {} needs a timestamp.", place.topic_partition()))
+    let mut positions = Vec::new();
+    for place in asked.offsets.iter().flat_map(|list| &list.0) {
+        positions.push((place.topic_partition(), Start::At(place.offset(0)?)));
+    }
+    for place in asked.timestamps.iter().flat_map(|list| &list.0) {
+        let Some(timestamp) = place.timestamp else {
+            return Err(Failure::wrong(format!(
+                "The partition {} needs a timestamp.",
+                place.topic_partition()
+            )));
         };
-        Ok((place.topic_partition(), Start::Time(place.timestamp.ok_or_else(missing)?.0)))
-    });
-    offsets.chain(times).collect()
+        positions.push((place.topic_partition(), Start::Time(timestamp.0)));
+    }
+    Ok(positions)
 }
 
 #[cfg(test)]

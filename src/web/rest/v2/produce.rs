@@ -87,7 +87,8 @@ pub(super) async fn produce(
             json!({"partition": partition, "offset": offset, "error_code": null, "error": null})
         }
         Err(Failure { code, message }) => {
-            // A record's error is 40301 (denied), 50003 (retriable) or 50002 (any other error of Kafka).
+            // A record's error is 40301 (denied), 50003 (retriable) or 50002 (any other error of
+            // Kafka).
             let code = if matches!(code, Failure::DENIED | 50003) { code } else { 50002 };
             json!({"partition": null, "offset": null, "error_code": code, "error": message})
         }

@@ -121,15 +121,15 @@ async fn alter(
     owner: Owner<'_>,
     changes: Changes,
 ) -> Result<Answer, Failure> {
-    let config = |Change { name, value, operation }| {
+    let mut configs = Vec::new();
+    for Change { name, value, operation } in changes.data.0 {
         let deletes = match operation.as_deref().map(str::to_ascii_uppercase).as_deref() {
             Some("SET") | None => false,
             Some("DELETE") => true,
             Some(_) => return Err(Failure::wrong("An operation is SET or DELETE.")),
         };
-        Ok(settings::operation(name, value, deletes))
-    };
-    let configs: Vec<_> = changes.data.0.into_iter().map(config).collect::<Result<_, _>>()?;
+        configs.push(settings::operation(name, value, deletes));
+    }
 
     let (kind, name) = owner.resource();
     let mut request = settings::alter_request(vec![settings::change_by(kind, &name, configs)]);

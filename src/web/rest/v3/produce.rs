@@ -184,7 +184,8 @@ impl Stream {
         let mut ahead = 0;
         let mut room = self.share.answers();
         loop {
-            // Write the group, and make a line for each record, and one for an error that ends the stream.
+            // Write the group, and make a line for each record, and one for an error that ends the
+            // stream.
             let count = group.objects.len();
             let written = self.write(&mut group).await;
             let outcomes = written.unwrap_or_else(|failure| vec![Err(failure); count]);
@@ -239,14 +240,12 @@ impl Stream {
         }
 
         let records = group.objects.drain(..).map(|object| from_json(&object)).collect();
-        let late = |_| {
-            Failure::transient(
+        match timeout(CALL_MAX, write(&self.shared, &self.caller, &self.topic, records)).await {
+            Ok(outcomes) => outcomes,
+            Err(_) => Err(Failure::transient(
                 "The record has taken too long. It may or may not have been written.",
-            )
-        };
-        timeout(CALL_MAX, write(&self.shared, &self.caller, &self.topic, records))
-            .await
-            .map_err(late)?
+            )),
+        }
     }
 
     /// Waits for a record, at most for `time_limit`, and takes those that follow it at once.

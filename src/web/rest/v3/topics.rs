@@ -348,8 +348,8 @@ pub(super) async fn replicas_on(call: &Call<'_>, broker: NodeId) -> Result<Answe
         .finish_with(replicas)
 }
 
-/// Answers with the ongoing reassignments: a list, or a single one if `partition` is a number. A dash
-/// as `topic` or `partition` stands for all.
+/// Answers with the ongoing reassignments: a list, or a single one if `partition` is a number. A
+/// dash as `topic` or `partition` stands for all.
 async fn reassignments(call: &Call<'_>, topic: &str, partition: &str) -> Result<Answer, Failure> {
     let only: Option<PartitionId> = (partition != "-").then(|| number(partition)).transpose()?;
     let links = &Links::new(call);
