@@ -1,8 +1,10 @@
-//! The survey of a cluster on which all verdicts rest: `cluster status`, `drain`, `roll`, `rebalance`, `takeover` and
-//! the console. This file asks, `verdict` judges, and `report` writes.
+//! Collects the state of a cluster for `cluster status`, `drain`, `roll`, `rebalance`, `takeover`
+//! and the console. This file sends the requests, `verdict` judges the responses, and `report`
+//! formats the result.
 //!
-//! There are three answers: good, bad and unknown. A broker that does not answer, and a permission that the user lacks,
-//! are named, and count neither as good nor as an outage. Brokers are asked all at once, each with its own time limit.
+//! A check can turn out good, bad or unknown. A broker that does not answer, and a permission that
+//! the user lacks, are reported, but count neither as good nor as an outage. Brokers are asked
+//! concurrently, each with its own time limit.
 
 mod report;
 #[cfg(test)]
@@ -28,29 +30,31 @@ use vltava_protocol::wire::messages::describe_quorum::{
 };
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
-/// The time that the active controller has to answer through one broker, and then through some others.
+/// The time limits for describing the quorum: through the first broker, then through the others.
 const CONTROLLER_TIMEOUTS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(2)];
-/// The number of those others.
+/// How many other brokers are asked if the first cannot reach the active controller.
 const OTHERS_MAX: usize = 3;
 /// The time that running nodes have to catch up with the active controller. They fetch at least twice a second.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 /// The interval between checks whether the nodes have caught up with the active controller.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks for everything that a verdict on the cluster needs, and makes sure that each node works now. A verdict on
-/// stopping a node also needs [`Seen::read_min_isr`].
+/// Collects everything that a verdict on the cluster needs, and checks that each node is working
+/// at this moment. To decide whether a node may stop, also call [`Seen::read_min_isr`].
 pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
-    let mut seen = brokers(cluster).await?;
+    let mut seen = read_brokers(cluster).await?;
     seen.problems = problems::with_services(cluster, &seen.asked_brokers(), Vec::new()).await;
-    let mut asked = question();
-    asked.push(tag::STANDBYS, &[]);
-    ask_quorum(cluster, &mut seen, asked).await;
+
+    let mut tags = question();
+    tags.push(tag::STANDBYS, &[]);
+    ask_quorum(cluster, &mut seen, tags).await;
     if let Some(quorum) = &seen.quorum {
         seen.problems.extend(problems::reported(quorum.leader_id, &quorum.unknown_tags));
         for voter in &quorum.current_voters {
             seen.problems.extend(problems::reported(voter.replica_id, &voter.unknown_tags));
         }
     }
+
     await_catching_up(cluster, &mut seen).await;
     read_topics(cluster, &mut seen).await?;
     Ok(seen)
@@ -58,35 +62,41 @@ pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 
 /// Asks only for the metadata of the cluster. That is enough for a plan, but not for a verdict.
 pub async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
-    let mut seen = brokers(cluster).await?;
+    let mut seen = read_brokers(cluster).await?;
     ask_quorum(cluster, &mut seen, question()).await;
     read_topics(cluster, &mut seen).await?;
     seen.read_min_isr(cluster).await?;
     Ok(seen)
 }
 
-async fn brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+/// Starts a survey with the cluster's id and its registered brokers.
+async fn read_brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     let described = cluster.registered().await?;
     Ok(Seen { cluster_id: described.cluster_id, brokers: described.brokers, ..Seen::default() })
 }
 
-/// Describes the quorum. One broker that cannot reach the active controller does not prove that there is none.
+/// Sets `seen.quorum`. If the first broker cannot reach the active controller, a few others are
+/// tried, because one such broker does not prove that no controller is active.
 async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen, unknown_tags: UnknownTags) {
     let request = DescribeQuorumRequest { unknown_tags, ..quorum::request() };
     let mut brokers = seen.asked_brokers();
-    // A broker that is connected has just answered.
+    // Ask a connected broker first, since it has just answered.
     brokers.sort_by_key(|id| !cluster.is_connected(*id));
     brokers.truncate(1 + OTHERS_MAX);
+
     seen.quorum = None;
     if brokers.is_empty() {
         // The node of the bootstrap address may still answer.
         let asked = tokio::time::timeout(CONTROLLER_TIMEOUTS[0], cluster.ask(&request)).await;
-        let answer = asked.ok().map(|answer| answer.and_then(quorum::described));
-        return answer.into_iter().for_each(|answer| seen.note_quorum(answer));
+        if let Ok(answer) = asked {
+            seen.note_quorum(answer.and_then(quorum::described));
+        }
+        return;
     }
+
     let (first, others) = brokers.split_at(1);
-    for (some, limit) in [first, others].into_iter().zip(CONTROLLER_TIMEOUTS) {
-        for (_, answer) in cluster.ask_each(some, &request, limit).await {
+    for (batch, limit) in [first, others].into_iter().zip(CONTROLLER_TIMEOUTS) {
+        for (_, answer) in cluster.ask_each(batch, &request, limit).await {
             seen.note_quorum(answer.and_then(quorum::described));
         }
         if !seen.lacks_controller() {
@@ -103,10 +113,12 @@ impl Seen {
 
     /// The brokers that serve, without those that have failed to answer.
     fn asked_brokers(&self) -> Vec<NodeId> {
-        let is_silent =
-            |id| self.problems.iter().any(|it| (it.node, it.code) == (id, Code::Unanswered));
-        let serving = self.brokers.iter().filter(|broker| !broker.is_fenced);
-        serving.map(|broker| broker.broker_id).filter(|id| !is_silent(*id)).collect()
+        self.brokers
+            .iter()
+            .filter(|broker| !broker.is_fenced)
+            .map(|broker| broker.broker_id)
+            .filter(|id| !self.has_problem(*id, Code::Unanswered))
+            .collect()
     }
 
     fn note_quorum(&mut self, answer: Result<PartitionDataResponse, ClientError>) {
@@ -121,8 +133,10 @@ impl Seen {
     }
 }
 
-/// Finds the nodes that do not catch up with the metadata from now on. A node that has just died, or whose disk accepts
-/// no more metadata, looks healthy for some seconds.
+/// Waits for all nodes to catch up with the metadata, and lists those that do not in `seen.stale`.
+///
+/// The wait is needed because a node that has just died, or whose disk accepts no more metadata,
+/// looks healthy for some seconds.
 async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
     let Some(since) = seen.controller_time() else { return };
     let end = Instant::now() + CATCH_UP_MAX;
@@ -136,21 +150,28 @@ async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
     }
 }
 
+/// Reads the metadata of all topics. If partitions lack replicas, also reads what is needed to
+/// judge them: `min.insync.replicas` and the ongoing reassignments.
 async fn read_topics(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
     seen.topics = topics::whole(cluster).await?.topics;
     let hidden = seen.topics.extract_if(.., |topic| topics::is_hidden(topic));
     seen.hidden = hidden.filter_map(|topic| topic.name).collect();
-    let lacks = |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
-    read_min_isr(cluster, seen, lacks).await?;
-    if seen.quorum.is_none() || !seen.topics.iter().any(lacks) {
+
+    let has_missing_replicas =
+        |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
+    read_min_isr(cluster, seen, has_missing_replicas).await?;
+    if seen.quorum.is_none() || !seen.topics.iter().any(has_missing_replicas) {
         return Ok(());
     }
+
     let ongoing = match admin::partitions::reassignments(cluster, admin::TIMEOUT_MS).await {
         // The active controller has just changed. New replicas count as missing until the next survey.
         Err(ClientError::Api(_)) => Vec::new(),
         ongoing => ongoing?,
     };
-    seen.adding.extend(ongoing.into_iter().map(|(at, it)| ((at.topic, at.partition), it.adding)));
+    for (place, reassignment) in ongoing {
+        seen.adding.insert((place.topic, place.partition), reassignment.adding);
+    }
     Ok(())
 }
 
@@ -165,8 +186,11 @@ async fn read_min_isr(
     if names.is_empty() {
         return Ok(());
     }
+
     for (topic, values) in admin::settings::of_topics(cluster, names, &[KEY]).await? {
-        seen.min_isr.extend(values.get(KEY).and_then(|value| Some((topic, value.parse().ok()?))));
+        if let Some(min_isr) = values.get(KEY).and_then(|value| value.parse().ok()) {
+            seen.min_isr.insert(topic, min_isr);
+        }
     }
     Ok(())
 }

@@ -15,16 +15,17 @@ use vltava_protocol::wire::messages::describe_quorum::ReplicaState;
 const LISTED_MAX: usize = 20;
 
 impl Seen {
-    /// The states of the other services with which nothing is wrong, each with the nodes that report it.
+    /// Maps the state of each healthy external service to the nodes that report that state.
     fn services(&self) -> BTreeMap<&str, Vec<NodeId>> {
-        let mut all = BTreeMap::<_, Vec<_>>::new();
-        for one in self.problems.iter().filter(|one| one.severity == Severity::Fine) {
-            all.entry(one.text.as_str()).or_default().push(one.node);
+        let mut services = BTreeMap::<_, Vec<_>>::new();
+        for report in self.problems.iter().filter(|problem| problem.severity == Severity::Fine) {
+            services.entry(report.text.as_str()).or_default().push(report.node);
         }
-        all
+        services
     }
 
-    /// The report as text.
+    /// Formats the report for a person: the verdict, then controllers, brokers, partitions and the
+    /// problems of single nodes.
     pub fn text(&self) -> String {
         let mut text = format!("cluster {}: {}\n\n", self.cluster_id, self.verdict().name());
         self.describe_controllers(&mut text);
@@ -34,7 +35,9 @@ impl Seen {
             let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
             let _ = writeln!(text, "service       {state}, for nodes {}", nodes.join(", "));
         }
-        // All brokers find the same wrong clock or misplaced setting.
+
+        // All brokers find the same wrong clock or misplaced setting, so such a notice is printed
+        // once, with all its nodes.
         let mut shared = BTreeMap::<_, Vec<_>>::new();
         for problem in self.troubles() {
             if problem.code == Code::Safeguard {
@@ -46,13 +49,14 @@ impl Seen {
         for (notice, nodes) in shared {
             let _ = writeln!(text, "node {:<8} {notice}", nodes.join(","));
         }
+
         for why in self.unknown() {
             let _ = writeln!(text, "unknown       {why}");
         }
         text
     }
 
-    // Writing to a string cannot fail.
+    /// Appends the active controller, and how far each other voter is behind it.
     fn describe_controllers(&self, text: &mut String) {
         let Some(quorum) = &self.quorum else {
             text.push_str(if self.lacks_controller() {
@@ -62,9 +66,11 @@ impl Seen {
             });
             return;
         };
+
         let count = quorum.current_voters.len();
         let leader = quorum.leader_id;
         let _ = writeln!(text, "controllers   {count}, active: {leader}");
+
         let end = self.leader().map_or(0, |leader| leader.log_end_offset);
         for voter in quorum.current_voters.iter().filter(|voter| voter.replica_id != leader) {
             let behind = end - voter.log_end_offset.max(0);
@@ -90,13 +96,14 @@ impl Seen {
 
     fn describe_partitions(&self, text: &mut String) {
         let findings = self.findings();
-        let count: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let with = |lack| findings.iter().filter(|found| found.lack == lack).count();
+        let partition_count: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let count_with = |lack| findings.iter().filter(|finding| finding.lack == lack).count();
         let counts = [Lack::Replicas, Lack::MinIsr, Lack::Leader]
-            .map(|lack| format!("{} {}", with(lack), lack.name()))
+            .map(|lack| format!("{} {}", count_with(lack), lack.name()))
             .join(", ");
         let scope = if self.unseen().is_empty() { "" } else { " that this user sees" };
-        let _ = writeln!(text, "partitions    {count}{scope}: {counts}");
+        let _ = writeln!(text, "partitions    {partition_count}{scope}: {counts}");
+
         for Finding { topic, partition, lack, why } in findings.iter().take(LISTED_MAX) {
             let _ = writeln!(text, "  {topic}-{partition}: {}: {why}", lack.name());
         }
@@ -105,25 +112,27 @@ impl Seen {
         }
     }
 
-    /// The report as JSON.
+    /// Formats the report for programs. Unlike the text, it lists every unhealthy partition.
     pub fn json(&self) -> Value {
         let silent = self.silent_voters();
         let end = self.leader().map_or(0, |leader| leader.log_end_offset);
-        let voter = |voter: &ReplicaState| {
+        let voter_json = |voter: &ReplicaState| {
             json!({
                 "id": voter.replica_id,
                 "lag": end - voter.log_end_offset.max(0),
                 "silent": silent.contains(&voter.replica_id),
             })
         };
+
         let quorum = self.quorum.as_ref().map(|quorum| {
             json!({
                 "leader": quorum.leader_id,
                 "epoch": quorum.leader_epoch,
-                "voters": quorum.current_voters.iter().map(voter).collect::<Vec<_>>(),
+                "voters": quorum.current_voters.iter().map(voter_json).collect::<Vec<_>>(),
             })
         });
-        let broker = |broker: &DescribeClusterBroker| {
+
+        let broker_json = |broker: &DescribeClusterBroker| {
             json!({
                 "id": broker.broker_id,
                 "address": host_port(&broker.host, broker.port),
@@ -131,34 +140,37 @@ impl Seen {
                 "serves": !broker.is_fenced,
             })
         };
-        let finding = |found: &Finding<'_>| {
+
+        let finding_json = |finding: &Finding<'_>| {
             json!({
-                "topic": found.topic,
-                "partition": found.partition,
-                "state": found.lack.name(),
-                "why": found.why,
+                "topic": finding.topic,
+                "partition": finding.partition,
+                "state": finding.lack.name(),
+                "why": finding.why,
             })
         };
-        let problem = |one: Problem| {
+
+        let problem_json = |problem: Problem| {
             json!({
-                "node": one.node,
-                "code": one.code,
-                "severity": one.severity,
-                "why": one.text,
-                "group": one.group,
-                "strands": one.strands,
+                "node": problem.node,
+                "code": problem.code,
+                "severity": problem.severity,
+                "why": problem.text,
+                "group": problem.group,
+                "strands": problem.strands,
             })
         };
+
         json!({
             "cluster": self.cluster_id,
             "state": self.verdict().name(),
             "quorum": quorum,
             "lacksController": self.lacks_controller(),
-            "brokers": self.brokers.iter().map(broker).collect::<Vec<_>>(),
+            "brokers": self.brokers.iter().map(broker_json).collect::<Vec<_>>(),
             "partitions": self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
-            "troubles": self.troubles().into_iter().map(problem).collect::<Vec<_>>(),
+            "troubles": self.troubles().into_iter().map(problem_json).collect::<Vec<_>>(),
             "unknown": self.unknown(),
-            "findings": self.findings().iter().map(finding).collect::<Vec<_>>(),
+            "findings": self.findings().iter().map(finding_json).collect::<Vec<_>>(),
         })
     }
 }

@@ -26,7 +26,7 @@ pub struct Seen {
     pub brokers: Vec<DescribeClusterBroker>,
     /// The topics that the user may describe.
     pub topics: Vec<MetadataResponseTopic>,
-    /// The names of the others, as far as the brokers tell them.
+    /// The names of the topics that the user may not describe, as far as the brokers reveal them.
     pub hidden: Vec<String>,
     /// `min.insync.replicas` of the topics for which it was asked, if the user may describe their settings.
     pub min_isr: BTreeMap<String, usize>,
@@ -38,7 +38,8 @@ pub struct Seen {
     pub stale: BTreeSet<NodeId>,
 }
 
-/// The health of a cluster. Of two, the greater one is the verdict: `Degraded` promises that everything works.
+/// The health of a cluster, from best to worst. The verdict is the worst level that was found.
+/// `Unknown` ranks above `Degraded`, because `Degraded` promises that everything works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Everything was seen, and is as it should be.
@@ -62,7 +63,8 @@ impl Level {
         }
     }
 
-    const fn of(problem: &Problem) -> Self {
+    /// How much `problem` counts when deciding whether a node may be restarted.
+    const fn for_problem(problem: &Problem) -> Self {
         match problem.severity {
             // A restart may be what brings the new certificate. If it would fail, the problem says so itself.
             _ if matches!(problem.code, Code::CertificateInvalid) => Self::Healthy,
@@ -74,7 +76,7 @@ impl Level {
     }
 }
 
-/// The kind of a partition's health problem.
+/// What an unhealthy partition lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lack {
     Replicas,
@@ -92,6 +94,7 @@ impl Lack {
     }
 }
 
+/// An unhealthy partition, with the reason in words.
 pub(super) struct Finding<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: PartitionId,
@@ -99,12 +102,13 @@ pub(super) struct Finding<'a> {
     pub(super) why: String,
 }
 
-/// Whether a partition has fewer in-sync replicas than replicas.
+/// Whether a partition has no leader, or fewer in-sync replicas than replicas.
 pub(super) fn lacks_replicas(partition: &MetadataResponsePartition) -> bool {
     partition.isr_nodes.len() < partition.replica_nodes.len() || partition.leader_id < 0
 }
 
-/// The sentence for a permission that the user lacks on these topics; none without topics.
+/// Says that the user lacks the permission `operation` on `topics`. Returns `None` if `topics` is
+/// empty.
 pub fn lacks_permission<'a>(
     operation: &str,
     topics: impl IntoIterator<Item = &'a str>,
@@ -112,15 +116,16 @@ pub fn lacks_permission<'a>(
     let topics = Vec::from_iter(BTreeSet::from_iter(topics));
     let named = match topics.as_slice() {
         [] => return None,
-        [one] => format!("the topic {one}"),
-        all if all.len() <= NAMED_MAX => format!("the topics {}", all.join(", ")),
-        all => format!("{} topics, such as {}", all.len(), all[..NAMED_MAX].join(", ")),
+        [topic] => format!("the topic {topic}"),
+        names if names.len() <= NAMED_MAX => format!("the topics {}", names.join(", ")),
+        names => format!("{} topics, such as {}", names.len(), names[..NAMED_MAX].join(", ")),
     };
     Some(format!("this user lacks the permission {operation} on {named}"))
 }
 
 impl Seen {
-    /// The state that the report gives. Unlike [`Seen::level`], it counts problems that hold up no restart.
+    /// The health that the report shows. Unlike [`Seen::level`], it also counts problems that are
+    /// no reason to hold up a restart.
     pub fn verdict(&self) -> Level {
         let level = |problem: &Problem| match problem.severity {
             Severity::Attention => Level::Degraded,
@@ -130,24 +135,28 @@ impl Seen {
         self.problems.iter().map(level).fold(self.level(), Level::max)
     }
 
-    /// The health of the whole cluster.
+    /// The health of the whole cluster, as far as it matters for restarting a node.
     pub fn level(&self) -> Level {
         let findings = self.findings();
-        if self.lacks_controller() || findings.iter().any(|found| found.lack != Lack::Replicas) {
+        if self.lacks_controller() || findings.iter().any(|finding| finding.lack != Lack::Replicas)
+        {
             return Level::Failing;
         }
-        let is_whole = findings.is_empty()
+
+        let is_fully_redundant = findings.is_empty()
             && self.silent_voters().is_empty()
             && self.brokers.iter().all(|broker| !broker.is_fenced);
-        let own = match (self.unknown().is_empty(), is_whole) {
-            (false, _) => Level::Unknown,
-            (true, false) => Level::Degraded,
-            (true, true) => Level::Healthy,
+        let cluster_level = if !self.unknown().is_empty() {
+            Level::Unknown
+        } else if is_fully_redundant {
+            Level::Healthy
+        } else {
+            Level::Degraded
         };
-        self.troubles().iter().map(Level::of).fold(own, Level::max)
+        self.troubles().iter().map(Level::for_problem).fold(cluster_level, Level::max)
     }
 
-    /// Whether brokers that answer at once find no active controller.
+    /// Whether no active controller was found, although the user may ask for it.
     pub fn lacks_controller(&self) -> bool {
         self.quorum.is_none() && self.quorum_unknown.is_none()
     }
@@ -160,7 +169,8 @@ impl Seen {
 
     /// As [`Seen::unseen`], and the settings without which partitions that lack replicas cannot be judged.
     pub fn unknown(&self) -> Vec<String> {
-        let lacking = self.topics.iter().filter(|it| it.partitions.iter().any(lacks_replicas));
+        let lacking =
+            self.topics.iter().filter(|topic| topic.partitions.iter().any(lacks_replicas));
         let mut unknown = self.unseen();
         unknown.extend(self.lacks_min_isr(lacking.filter_map(|topic| topic.name.as_deref())));
         unknown
@@ -179,9 +189,15 @@ impl Seen {
     /// The nodes that make the cluster unhealthy.
     pub fn unhealthy_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes = &self.silent_voters() | &self.stale;
-        nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-        let is_bad = |one: &&Problem| matches!(Level::of(one), Level::Degraded | Level::Failing);
-        nodes.extend(self.problems.iter().filter(is_bad).map(|problem| problem.node));
+        let fenced = self.brokers.iter().filter(|broker| broker.is_fenced);
+        nodes.extend(fenced.map(|broker| broker.broker_id));
+
+        for problem in &self.problems {
+            if matches!(Level::for_problem(problem), Level::Degraded | Level::Failing) {
+                nodes.insert(problem.node);
+            }
+        }
+
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             nodes.extend(
@@ -208,28 +224,31 @@ impl Seen {
     pub(super) fn not_caught_up(&self, since: Millis) -> BTreeSet<NodeId> {
         let Some(quorum) = &self.quorum else { return BTreeSet::new() };
         let has_caught_up = |id: NodeId| {
-            let mut all = quorum.current_voters.iter().chain(&quorum.observers);
+            let mut replicas = quorum.current_voters.iter().chain(&quorum.observers);
             id == quorum.leader_id
-                || all.any(|one| one.replica_id == id && one.last_caught_up_timestamp >= since)
+                || replicas.any(|replica| {
+                    replica.replica_id == id && replica.last_caught_up_timestamp >= since
+                })
         };
-        let serving = self.brokers.iter().filter(|one| !one.is_fenced).map(|one| one.broker_id);
+        let serving =
+            self.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id);
         let voters = quorum.current_voters.iter().map(|voter| voter.replica_id);
         voters.chain(serving).filter(|id| !has_caught_up(*id)).collect()
     }
 
-    /// Everything that is wrong with a node, or unknown, by the ids of the nodes.
+    /// Everything that is wrong with a node or unknown about it, sorted by node id.
     pub fn troubles(&self) -> Vec<Problem> {
         let lags =
             |id: &NodeId| Code::MetadataLags.problem("does not keep up with the metadata").on(*id);
-        let mut all = Vec::from_iter(self.stale.difference(&self.silent_voters()).map(lags));
-        for problem in self.problems.iter().filter(|one| one.severity != Severity::Fine) {
+        let mut troubles = Vec::from_iter(self.stale.difference(&self.silent_voters()).map(lags));
+        for problem in self.problems.iter().filter(|problem| problem.severity != Severity::Fine) {
             // If the controller does not hear from it either, the broker is not merely out of the tool's reach.
             let is_down = problem.code == Code::Unanswered && self.stale.contains(&problem.node);
             let severity = if is_down { Severity::Degraded } else { problem.severity };
-            all.push(Problem { severity, ..problem.clone() });
+            troubles.push(Problem { severity, ..problem.clone() });
         }
-        all.sort_by_key(|problem| problem.node);
-        all
+        troubles.sort_by_key(|problem| problem.node);
+        troubles
     }
 
     /// The time since the active controller last heard from a node; none if it does not know.
@@ -257,20 +276,33 @@ impl Seen {
         silent.map(|voter| voter.replica_id).collect()
     }
 
+    /// Whether a problem with this `code` is known on `node`.
+    pub(super) fn has_problem(&self, node: NodeId, code: Code) -> bool {
+        self.problems.iter().any(|problem| problem.node == node && problem.code == code)
+    }
+
     fn serves(&self, id: NodeId) -> bool {
         self.brokers.iter().any(|broker| broker.broker_id == id && !broker.is_fenced)
     }
 
+    /// Lists the unhealthy partitions, those of internal topics last.
     pub(super) fn findings(&self) -> Vec<Finding<'_>> {
         let mut findings = Vec::new();
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            findings.extend(topic.partitions.iter().filter_map(|partition| {
-                let (lack, why) = self.judge(name, partition)?;
-                Some(Finding { topic: name, partition: partition.partition_index, lack, why })
-            }));
+            for partition in &topic.partitions {
+                if let Some((lack, why)) = self.judge(name, partition) {
+                    findings.push(Finding {
+                        topic: name,
+                        partition: partition.partition_index,
+                        lack,
+                        why,
+                    });
+                }
+            }
         }
-        // A report has room for few, and people know their own topics.
+
+        // The text report lists only the first few, and people know their own topics best.
         findings.sort_by_key(|finding| finding.topic.starts_with("__"));
         findings
     }
@@ -281,6 +313,7 @@ impl Seen {
         min_isr.min(partition.replica_nodes.len())
     }
 
+    /// Returns the worst thing that a partition lacks and why, or `None` if it is healthy.
     fn judge(&self, topic: &str, partition: &MetadataResponsePartition) -> Option<(Lack, String)> {
         let missing = self.missing(topic, partition);
         let min_isr = self.min_isr_of(topic, partition);
@@ -288,6 +321,7 @@ impl Seen {
             let reasons = ids.iter().map(|id| self.reason(*id, partition));
             reasons.collect::<Vec<_>>().join("; ")
         };
+
         if partition.leader_id < 0 {
             // With an empty ISR any replica may be an eligible leader: those leave the ISR on stopping (KIP-966).
             let may_lead = if partition.isr_nodes.is_empty() {
@@ -297,6 +331,7 @@ impl Seen {
             };
             return Some((Lack::Leader, reasons(may_lead)));
         }
+
         if partition.isr_nodes.len() < min_isr {
             let why = if missing.is_empty() {
                 format!("{min_isr} replicas must be in sync, and the new ones are not yet")
@@ -305,12 +340,13 @@ impl Seen {
             };
             return Some((Lack::MinIsr, why));
         }
-        (!missing.is_empty()).then(|| (Lack::Replicas, reasons(&missing)))
+
+        if missing.is_empty() { None } else { Some((Lack::Replicas, reasons(&missing))) }
     }
 
     /// The reason why a replica is not in sync or cannot lead.
     fn reason(&self, id: NodeId, partition: &MetadataResponsePartition) -> String {
-        let has = |code| self.problems.iter().any(|one| (one.node, one.code) == (id, code));
+        let has = |code| self.has_problem(id, code);
         let is_offline = partition.offline_replicas.contains(&id);
         if !self.serves(id) {
             format!("broker {id} does not serve")

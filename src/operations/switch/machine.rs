@@ -16,18 +16,19 @@ pub struct Sides {
     pub destination: Side,
 }
 
-/// Where the switch from the source to the destination stands. Each [`Switch`] is the destination's.
+/// How far the switch from the source to the destination has come. Each [`Switch`] is the state
+/// that the destination has stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// None is under way. The next one has this serial number.
+    /// No switch is under way. The next switch gets this serial number.
     Idle(i64),
-    /// It can be finished, or taken back.
+    /// The switch can still be either finished or taken back.
     Undecided(Switch),
-    /// It can only be finished.
+    /// The destination has decided to open, so the switch can only be finished.
     Decided(Switch),
-    /// It is cancelled, and the source has not confirmed that.
+    /// The switch is cancelled, but the source has not confirmed that.
     Cancelled(Switch),
-    /// One in the other direction is under way.
+    /// A switch in the other direction is under way.
     Opposed,
 }
 
@@ -42,7 +43,7 @@ impl Sides {
         self.destination.switches.get(&self.source.id)
     }
 
-    /// The name of a switch at the source, and at the destination.
+    /// The ids under which the source and the destination, in this order, know the switch.
     pub(super) fn ids(&self, serial: i64) -> [SwitchId; 2] {
         [&self.destination, &self.source].map(|peer| SwitchId { peer: peer.id.clone(), serial })
     }
@@ -55,31 +56,41 @@ impl Sides {
         fenced.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Where the switch stands. Either side may be a moment old.
+    /// Works out how far the switch has come. The state of either cluster may be slightly stale.
     pub fn standing(&self) -> Standing {
-        let theirs = self.of_source();
-        let lags = |serial| {
-            theirs.is_none_or(|it| {
-                it.serial < serial || (it.serial == serial && it.stage == Stage::Leaving)
+        let at_source = self.of_source();
+        // Whether the source has yet to learn the outcome of the switch with this number.
+        let source_lags = |serial| {
+            at_source.is_none_or(|switch| {
+                switch.serial < serial
+                    || (switch.serial == serial && switch.stage == Stage::Leaving)
             })
         };
-        if let Some(ours) = self.of_destination().cloned() {
-            match ours.stage {
-                Stage::Awaiting => return Standing::Undecided(ours),
-                Stage::Opening => return Standing::Decided(ours),
-                Stage::Serving if lags(ours.serial) || !self.fenced(ours.serial).is_empty() => {
-                    return Standing::Decided(ours);
+
+        if let Some(switch) = self.of_destination().cloned() {
+            match switch.stage {
+                Stage::Awaiting => return Standing::Undecided(switch),
+                Stage::Opening => return Standing::Decided(switch),
+                Stage::Serving
+                    if source_lags(switch.serial) || !self.fenced(switch.serial).is_empty() =>
+                {
+                    return Standing::Decided(switch);
                 }
-                Stage::Cancelled if lags(ours.serial) => return Standing::Cancelled(ours),
+                Stage::Cancelled if source_lags(switch.serial) => {
+                    return Standing::Cancelled(switch);
+                }
                 _ => {}
             }
         }
-        let both = theirs.into_iter().chain(self.of_destination());
+
+        let both = at_source.into_iter().chain(self.of_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
-        if both.clone().any(|it| it.stage.is_under_way()) || fences.any(|it| it.serial > 0) {
+        if both.clone().any(|switch| switch.stage.is_under_way())
+            || fences.any(|fence| fence.serial > 0)
+        {
             Standing::Opposed
         } else {
-            Standing::Idle(both.map(|it| it.serial).max().unwrap_or(0).saturating_add(1))
+            Standing::Idle(both.map(|switch| switch.serial).max().unwrap_or(0).saturating_add(1))
         }
     }
 
@@ -94,7 +105,7 @@ impl Sides {
         left.map(|(name, _)| name.as_str()).collect()
     }
 
-    /// Each partition that the source has of `topics`.
+    /// Lists each partition of `topics` at the source, as topic name and partition number.
     pub(super) fn partitions<'a>(
         &'a self,
         topics: &'a [String],
@@ -106,25 +117,29 @@ impl Sides {
         })
     }
 
-    /// The ends of those `topics` that are not open yet, if both answers have the same ones. The error is the first
-    /// partition for which they do not.
+    /// Returns the end offset of each partition of the `topics` that are not open at the
+    /// destination yet, provided that both clusters report the same offsets. Otherwise the error is
+    /// the first partition that differs or is missing.
     pub(super) fn equal_ends(
         &self,
         topics: &[String],
         source: &EndsAnswer,
         destination: &EndsAnswer,
     ) -> Result<BTreeMap<String, Vec<Offset>>, TopicPartition> {
-        let [theirs, ours] = [source, destination].map(|answer| {
-            // Of a leader and its successor, the one with more records counts.
+        let [source_ends, destination_ends] = [source, destination].map(|answer| {
+            // If both a leader and its successor answer, the higher offset counts.
             let sorted = BTreeSet::from_iter(&answer.ends).into_iter();
             BTreeMap::from_iter(sorted.map(|(topic, number, end)| ((topic, *number), *end)))
         });
         let open = BTreeSet::from_iter(destination.open.iter().map(|(topic, _)| topic));
+
         let mut ends = BTreeMap::<String, Vec<Offset>>::new();
         for place in self.partitions(topics).filter(|(topic, _)| !open.contains(topic)) {
-            let end = ours
+            let end = destination_ends
                 .get(&place)
-                .filter(|end| theirs.get(&place) == Some(end) || is_planted("switch-ignores-ends"))
+                .filter(|end| {
+                    source_ends.get(&place) == Some(end) || is_planted("switch-ignores-ends")
+                })
                 .ok_or_else(|| TopicPartition::new(place.0.clone(), place.1))?;
             ends.entry(place.0.clone()).or_default().push(*end);
         }

@@ -1,13 +1,14 @@
 //! Carries out a planned switch between two clusters, for `cluster-mirrors --switch` and the simulator.
 //!
-//! It keeps no state. `machine` reads from both clusters how far the switch has come, and `steps` does the rest. After
-//! any error it looks again. So a command can end at any point, and two can run at once.
+//! It keeps no state of its own. `machine` works out from the state of both clusters how far the
+//! switch has come, and `steps` does what is left. After any error it reads both clusters again.
+//! So a command can be interrupted at any point, and two commands can run at once.
 //!
 //! # Invariants
 //!
 //! * The destination decides to open only when the source is fenced, and all its records and offsets have arrived.
 //! * A fence is lifted only after the destination has stored that it will never open. No timer lifts it.
-//! * Clients are sent on only when all leaders at the destination take writes.
+//! * Clients are redirected only when all leaders at the destination take writes.
 
 mod machine;
 mod steps;
@@ -35,10 +36,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The least time for what follows the decision, and for taking a switch back.
 const ENDING_MAX: Duration = Duration::from_secs(60);
 
-/// What the operator has asked for.
+/// The switch that the operator has asked for.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The number of the switch, by [`Standing`].
+    /// The serial number of the switch, taken from [`Standing`].
     pub serial: i64,
     /// The destination's link to the source.
     pub link: String,
@@ -46,11 +47,11 @@ pub struct Order {
     pub reverse_link: String,
     /// The topics, sorted.
     pub topics: Vec<String>,
-    /// What moves.
+    /// What moves along with the topics.
     pub terms: Terms,
 }
 
-/// The value of [`Terms::topics`].
+/// Returns the checksum of the sorted topic names that is stored in [`Terms::topics`].
 pub fn checksum_of(topics: &[String]) -> u32 {
     checksum(topics.join(",").as_bytes())
 }
@@ -58,16 +59,17 @@ pub fn checksum_of(topics: &[String]) -> u32 {
 /// The reason why a switch has not happened.
 #[derive(Debug)]
 pub enum Failed {
-    /// The source takes writes as before.
+    /// The switch was cancelled, and the source takes writes as before.
     TakenBack(String),
     /// Writes may be refused until the switch is finished or taken back.
     Unfinished(String),
 }
 
-/// The clients of both clusters.
+/// Runs a switch, with a client of each of the two clusters.
 pub struct Switcher<'a> {
     source: &'a mut Cluster,
     destination: &'a mut Cluster,
+    /// Reports progress to the operator.
     tell: &'a dyn Fn(&str),
     /// When this run has begun to fence topics.
     fenced_at: Option<Instant>,
@@ -79,11 +81,13 @@ fn refusal(text: impl Into<String>) -> ClientError {
     ClientError::api(ErrorCode::PolicyViolation.code(), Some(text.into()))
 }
 
+/// Stores in `cluster` its side of the switch with the cluster whose id is `peer`.
 async fn store(cluster: &mut Cluster, peer: &str, switch: &Switch) -> Result<(), ClientError> {
     send(cluster, resource_with((SWITCH, peer), "stage", [("state", Some(encode(switch)))])).await
 }
 
-/// Lifts all fences of a cluster, and ends its switch and its sending on of clients, without asking the other cluster.
+/// Lifts all fences of a cluster, ends its switch and stops redirecting its clients, without asking
+/// the other cluster.
 pub async fn unfence(cluster: &mut Cluster) -> Result<(), ClientError> {
     send(cluster, resource_with::<&str>((SWITCH, ""), "unfence", [])).await
 }
@@ -98,7 +102,7 @@ impl<'a> Switcher<'a> {
         Self { source, destination, tell, fenced_at: None, refused_for: None }
     }
 
-    /// Asks both clusters.
+    /// Reads the current state of both clusters.
     pub async fn sides(&mut self) -> Result<Sides, ClientError> {
         let (source, destination) =
             tokio::join!(biased; questions::side(self.source), questions::side(self.destination));
@@ -107,28 +111,37 @@ impl<'a> Switcher<'a> {
 
     /// Begins or finishes a switch. It is taken back unless the destination can decide within `patience`.
     pub async fn run(&mut self, order: &Order, patience: Duration) -> Result<(), Failed> {
-        let why = match self.persist(patience, async |it| Box::pin(it.advance(order)).await).await {
+        let why = match self
+            .persist(patience, async |switcher| Box::pin(switcher.advance(order)).await)
+            .await
+        {
             Ok(true) => return Ok(()),
             Ok(false) => "Another command has cancelled it.".to_owned(),
             Err(why) => why,
         };
+
         let unfinished = |then: String| {
             Failed::Unfinished(if then == why { then } else { format!("{why} Then: {then}") })
         };
         if self.cancel(order.serial).await.map_err(unfinished)? {
             return Err(Failed::TakenBack(why));
         }
-        let finishing =
-            self.persist(patience.max(ENDING_MAX), async |it| Box::pin(it.advance(order)).await);
+
+        // The destination had already decided to open, so the only way out is to finish.
+        let finishing = self.persist(patience.max(ENDING_MAX), async |switcher| {
+            Box::pin(switcher.advance(order)).await
+        });
         finishing.await.map(drop).map_err(Failed::Unfinished)
     }
 
-    /// Takes a switch back. False if it is too late for that.
+    /// Takes the switch with this serial number back. Returns `false` if it is too late, because
+    /// the destination has decided to open.
     pub async fn cancel(&mut self, serial: i64) -> Result<bool, String> {
-        self.persist(ENDING_MAX, async |it| Box::pin(it.take_back(serial)).await).await
+        self.persist(ENDING_MAX, async |switcher| Box::pin(switcher.take_back(serial)).await).await
     }
 
-    /// Repeats `attempt` until it succeeds. Returns its last error when the time is over.
+    /// Repeats `attempt` until it succeeds. Returns its last error once `patience` has run out, or
+    /// at once if the user lacks a permission.
     async fn persist(
         &mut self,
         patience: Duration,
@@ -137,10 +150,16 @@ impl<'a> Switcher<'a> {
         let end = Instant::now() + patience;
         let mut why = "The time is over.".to_owned();
         while let Ok(outcome) = timeout_at(end, attempt(self)).await {
-            let Err(error) = outcome else { return outcome.map_err(|error| error.to_string()) };
-            if std::mem::replace(&mut why, error.to_string()) != why {
+            let error = match outcome {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+
+            let previous_why = std::mem::replace(&mut why, error.to_string());
+            if previous_why != why {
                 (self.tell)(&format!("waiting: {why}"));
             }
+
             let is_denied = matches!(
                 error.code(),
                 Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed)
@@ -153,12 +172,14 @@ impl<'a> Switcher<'a> {
         Err(why)
     }
 
-    /// Does all that is left. False if the switch was cancelled.
+    /// Runs all remaining steps of the switch. Returns `false` if it was cancelled.
     async fn advance(&mut self, order: &Order) -> Result<bool, ClientError> {
         let mut sides = self.sides().await?;
-        let known =
-            sides.of_destination().filter(|it| it.serial == order.serial).map(|it| it.stage);
-        match (sides.standing(), known) {
+        let destination_stage = sides
+            .of_destination()
+            .filter(|switch| switch.serial == order.serial)
+            .map(|switch| switch.stage);
+        match (sides.standing(), destination_stage) {
             (_, Some(Stage::Cancelled)) => return Ok(false),
             (Standing::Idle(_), Some(Stage::Serving)) => {}
             (Standing::Decided(_), Some(stage)) => {
@@ -174,34 +195,42 @@ impl<'a> Switcher<'a> {
         Ok(true)
     }
 
+    /// Makes one attempt to cancel the switch: first at the destination, and then at the source,
+    /// which lifts its fences. Returns `false` if the destination has already decided to open.
     async fn take_back(&mut self, serial: i64) -> Result<bool, ClientError> {
         let sides = self.sides().await?;
-        let Some(ours) = sides.of_destination().filter(|it| it.serial == serial) else {
-            return if sides
-                .of_source()
-                .into_iter()
-                .chain(sides.of_destination())
-                .all(|it| it.serial < serial)
-            {
-                Ok(true)
-            } else {
-                Err(refusal("The clusters are at another switch."))
-            };
+        let Some(current) = sides.of_destination().filter(|switch| switch.serial == serial) else {
+            // If both clusters know only earlier switches, there is nothing to take back.
+            let mut known_switches = sides.of_source().into_iter().chain(sides.of_destination());
+            if known_switches.all(|switch| switch.serial < serial) {
+                return Ok(true);
+            }
+            return Err(refusal("The clusters are at another switch."));
         };
-        if !matches!(ours.stage, Stage::Awaiting | Stage::Cancelled) {
+        if !matches!(current.stage, Stage::Awaiting | Stage::Cancelled) {
             return Ok(false);
         }
-        let [there, here] = sides.ids(serial);
-        let staying = Switch { stage: Stage::Staying, link: String::new(), ..ours.clone() };
+
+        let [source_id, destination_id] = sides.ids(serial);
+        let staying = Switch { stage: Stage::Staying, link: String::new(), ..current.clone() };
         if is_planted("switch-lifts-fence-early") {
-            store(self.source, &there.peer, &staying).await?;
+            store(self.source, &source_id.peer, &staying).await?;
         }
-        store(self.destination, &here.peer, &Switch { stage: Stage::Cancelled, ..ours.clone() })
-            .await?;
-        // Otherwise the source has used this number for a switch in the other direction, and has fenced nothing.
-        if sides.of_source().is_none_or(|it| *it == staying || staying.may_follow(Some(it))) {
-            store(self.source, &there.peer, &staying).await?;
-            steps::set_registry(self.source, &ours.terms, &there, Stage::Staying).await?;
+        store(
+            self.destination,
+            &destination_id.peer,
+            &Switch { stage: Stage::Cancelled, ..current.clone() },
+        )
+        .await?;
+
+        // If the source's state does not fit, it has used this number for a switch in the other
+        // direction, and has fenced nothing.
+        if sides
+            .of_source()
+            .is_none_or(|switch| *switch == staying || staying.may_follow(Some(switch)))
+        {
+            store(self.source, &source_id.peer, &staying).await?;
+            steps::set_registry(self.source, &current.terms, &source_id, Stage::Staying).await?;
         }
         Ok(true)
     }

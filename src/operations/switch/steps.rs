@@ -21,22 +21,27 @@ use vltava_protocol::mirrors::switch::{EPOCH_JUMP, SWITCH, Stage, Switch, Switch
 use vltava_protocol::mirrors::{TOPICS_MAX, TRUNCATE, resource_with};
 use vltava_protocol::types::{Offset, TopicPartition};
 
-/// How long a step waits for a condition. Then the clusters are looked at again, and their brokers may have changed.
+/// How long a step waits for a condition. After that both clusters are read again, because their
+/// brokers may have changed.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The most transactional ids in one request.
 const PRODUCERS_MAX: usize = 5_000;
 
-/// What the destination needs to open.
+/// What the destination needs in order to open: the end offsets of the fenced topics, and the
+/// source's transactional producers.
 pub(super) struct Arrived {
     ends: BTreeMap<String, Vec<Offset>>,
     producers: Vec<Producer>,
 }
 
-/// Repeats `look` until it succeeds: often at first, because producers may be waiting.
-async fn until<T>(mut look: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+/// Repeats `check` until it succeeds, for at most [`WAIT_MAX`]. The pauses are short at first,
+/// because producers may be waiting.
+async fn retry<T>(
+    mut check: impl AsyncFnMut() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
     let began = Instant::now();
     loop {
-        match look().await {
+        match check().await {
             Err(_) if began.elapsed() < WAIT_MAX => {
                 sleep(Duration::from_millis(10) + began.elapsed() / 4).await
             }
@@ -54,13 +59,13 @@ fn not_yet(what: &str, why: Option<String>) -> ClientError {
 }
 
 /// The reason that a leader gives why `partition` is not ready, or else the error of a broker that has not answered.
-fn why_not_ready(partition: &TopicPartition, told: &[&Answers<EndsAnswer>]) -> Option<String> {
-    for answers in told {
+fn why_not_ready(partition: &TopicPartition, responses: &[&Answers<EndsAnswer>]) -> Option<String> {
+    for answers in responses {
         if let Some(why) = answers.joined.why_not_ready(&partition.topic, partition.partition) {
             return Some(why.to_owned());
         }
     }
-    told.iter().find_map(|answers| answers.errors.first()).map(ToString::to_string)
+    responses.iter().find_map(|answers| answers.errors.first()).map(ToString::to_string)
 }
 
 /// Asks until each of `count` transaction coordinators has answered, and returns their producers.
@@ -69,7 +74,7 @@ async fn ask_coordinators(
     question: &impl TypedQuestion<Answer = ShardsAnswer>,
     count: usize,
 ) -> Result<Vec<Producer>, ClientError> {
-    until(async || {
+    retry(async || {
         let Answers { joined, errors } = ask_all(cluster, question).await;
         // A shard that moves between brokers may answer twice.
         let distinct = BTreeSet::from_iter(&joined.shards).len();
@@ -84,7 +89,8 @@ async fn ask_coordinators(
     .await
 }
 
-/// Has the sync of a link run a round now. The last one before a switch waits for the offsets of transactions.
+/// Makes `link` run a round of its sync now. With `is_last`, which marks the last round before a
+/// switch, it also waits for the offsets that transactions commit.
 pub async fn sync(cluster: &mut Cluster, link: &str, is_last: bool) -> Result<(), ClientError> {
     let first = cluster.nodes().next().map_or(-1, |node| node.id);
     questions::ask_at(&*cluster.node(first).await?, &SyncQuestion(link.to_owned(), is_last))
@@ -92,6 +98,7 @@ pub async fn sync(cluster: &mut Cluster, link: &str, is_last: bool) -> Result<()
         .map(drop)
 }
 
+/// Tells the schema registry of `cluster` the stage of the switch, if schemas move with it.
 pub(super) async fn set_registry(
     cluster: &mut Cluster,
     terms: &Terms,
@@ -99,15 +106,16 @@ pub(super) async fn set_registry(
     stage: Stage,
 ) -> Result<(), ClientError> {
     if terms.moves_schemas {
-        until(async || questions::ask(cluster, &RegistryQuestion(id.clone(), stage)).await).await?;
+        retry(async || questions::ask(cluster, &RegistryQuestion(id.clone(), stage)).await).await?;
     }
     Ok(())
 }
 
-/// Changes each topic as a part of the switch `id`.
-async fn change<'a>(
+/// Applies `action` to each topic, with that topic's parameters, as a part of the switch `id`.
+async fn change_topics<'a>(
     cluster: &mut Cluster,
-    (action, id): (&str, &SwitchId),
+    action: &str,
+    id: &SwitchId,
     topics: impl Iterator<Item = (&'a String, Vec<(&'a str, String)>)>,
 ) -> Result<(), ClientError> {
     let resources = topics.map(|(topic, entries)| {
@@ -119,7 +127,8 @@ async fn change<'a>(
 }
 
 impl Order {
-    fn at(&self, stage: Stage) -> Switch {
+    /// The state to store for this switch at `stage`. The source's stages name the reverse link.
+    fn switch_at(&self, stage: Stage) -> Switch {
         let link = if matches!(stage, Stage::Leaving | Stage::Left) {
             &self.reverse_link
         } else {
@@ -130,32 +139,35 @@ impl Order {
 }
 
 impl Switcher<'_> {
-    /// Everything up to the decision.
+    /// Runs the steps up to the point of no return: fences the source, waits for its last records
+    /// and offsets to arrive, and stores at the destination that it will open.
     pub(super) async fn decide(
         &mut self,
         sides: &mut Sides,
         order: &Order,
     ) -> Result<Arrived, ClientError> {
-        let [there, here] = sides.ids(order.serial);
-        store(self.destination, &here.peer, &order.at(Stage::Awaiting)).await?;
-        if sides.of_source() != Some(&order.at(Stage::Leaving)) {
+        let [source_id, destination_id] = sides.ids(order.serial);
+        store(self.destination, &destination_id.peer, &order.switch_at(Stage::Awaiting)).await?;
+        if sides.of_source() != Some(&order.switch_at(Stage::Leaving)) {
             self.prepare(sides, order).await?;
             (self.tell)("the destination is ready; the source lets its open transactions end");
-            store(self.source, &there.peer, &order.at(Stage::Leaving)).await?;
+            store(self.source, &source_id.peer, &order.switch_at(Stage::Leaving)).await?;
         }
-        set_registry(self.source, &order.terms, &there, Stage::Leaving).await?;
-        let producers = self.export(sides, &there).await?;
+        set_registry(self.source, &order.terms, &source_id, Stage::Leaving).await?;
+        let producers = self.export(sides, &source_id).await?;
+
         self.fenced_at.get_or_insert_with(Instant::now);
-        change(self.source, ("fence", &there), order.topics.iter().map(|it| (it, Vec::new())))
-            .await?;
-        // Only now can the source get no further topics and partitions.
+        let topics = order.topics.iter().map(|topic| (topic, Vec::new()));
+        change_topics(self.source, "fence", &source_id, topics).await?;
+
+        // Up to the fence the source could get new topics and partitions, so read it again.
         let coordinators = sides.source.coordinator_epochs.len();
-        until(async || {
+        retry(async || {
             sides.source = ask_all(self.source, &SideQuestion).await.joined.side;
-            let is_known = sides.fenced(order.serial) == order.topics;
-            is_known
-                .then_some(())
-                .ok_or_else(|| refusal("The source's brokers do not show the fences."))
+            if sides.fenced(order.serial) != order.topics {
+                return Err(refusal("The source's brokers do not show the fences."));
+            }
+            Ok(())
         })
         .await?;
         if let Some(topic) = sides.left_behind(&order.topics).first()
@@ -168,52 +180,63 @@ impl Switcher<'_> {
         if coordinators != sides.source.coordinator_epochs.len() {
             return Err(refusal("The source has just got its first transaction."));
         }
+
         self.raise_coordinators(sides, order, 0).await?;
         let ends = self.await_records(sides, order).await?;
         sync(self.destination, &order.link, true).await?;
-        store(self.destination, &here.peer, &order.at(Stage::Opening)).await?;
+        store(self.destination, &destination_id.peer, &order.switch_at(Stage::Opening)).await?;
         (self.tell)("the source is fenced, and its last records and offsets have arrived");
         Ok(Arrived { ends, producers })
     }
 
-    /// All that can be done or tried while the source still takes writes.
+    /// Does or rehearses all that is possible while the source still takes writes.
     async fn prepare(&mut self, sides: &mut Sides, order: &Order) -> Result<(), ClientError> {
-        let [_, here] = sides.ids(order.serial);
+        let [_, destination_id] = sides.ids(order.serial);
         self.raise_coordinators(sides, order, EPOCH_JUMP / 2).await?;
-        until(async || {
-            let told = ask_all(self.destination, &EndsQuestion(here.clone())).await;
-            let ready = sides.equal_ends(&order.topics, &told.joined, &told.joined);
+        retry(async || {
+            let response = ask_all(self.destination, &EndsQuestion(destination_id.clone())).await;
+            let ready = sides.equal_ends(&order.topics, &response.joined, &response.joined);
             ready.map_err(|place| {
-                let why = why_not_ready(&place, &[&told]);
+                let why = why_not_ready(&place, &[&response]);
                 not_yet(&format!("The mirror of {place} is not ready."), why)
             })
         })
         .await?;
+
         let count = sides.destination.coordinator_epochs.len();
-        ask_coordinators(self.destination, &ImportQuestion(here, Vec::new()), count).await?;
+        ask_coordinators(self.destination, &ImportQuestion(destination_id, Vec::new()), count)
+            .await?;
         sync(self.destination, &order.link, false).await
     }
 
-    /// Gives the destination transaction coordinators whose epochs are at least `lead` above the source's.
+    /// Makes sure that the epochs of the destination's transaction coordinators are at least `lead`
+    /// above the highest at the source. Does nothing unless clients move and the source has
+    /// transaction coordinators.
     async fn raise_coordinators(
         &mut self,
         sides: &mut Sides,
         order: &Order,
         lead: i32,
     ) -> Result<(), ClientError> {
-        let theirs =
-            sides.source.coordinator_epochs.iter().max().filter(|_| order.terms.moves_clients);
-        let Some(theirs) = theirs.copied() else { return Ok(()) };
+        if !order.terms.moves_clients {
+            return Ok(());
+        }
+        let Some(&source_epoch) = sides.source.coordinator_epochs.iter().max() else {
+            return Ok(());
+        };
         let is_ahead = |sides: &Sides| {
-            sides.destination.coordinator_epochs.iter().min() >= Some(&theirs.saturating_add(lead))
+            sides.destination.coordinator_epochs.iter().min()
+                >= Some(&source_epoch.saturating_add(lead))
         };
         if is_ahead(sides) {
             return Ok(());
         }
-        until(async || {
-            let epoch_min = [("epoch.min", Some(theirs.saturating_add(EPOCH_JUMP).to_string()))];
+
+        retry(async || {
+            let epoch_min =
+                [("epoch.min", Some(source_epoch.saturating_add(EPOCH_JUMP).to_string()))];
             if sides.destination.coordinator_epochs.is_empty() {
-                // This creates their topic.
+                // Looking for a coordinator creates the topic of the transaction state.
                 self.destination.coordinator(CoordinatorKind::Transaction, SWITCH).await?;
             }
             send(
@@ -222,13 +245,15 @@ impl Switcher<'_> {
             )
             .await?;
             sides.destination = questions::side(self.destination).await?;
-            is_ahead(sides)
-                .then_some(())
-                .ok_or_else(|| refusal("The destination has no transaction coordinators."))
+            if !is_ahead(sides) {
+                return Err(refusal("The destination has no transaction coordinators."));
+            }
+            Ok(())
         })
         .await
     }
 
+    /// Fetches the transactional producers from the source's coordinators.
     async fn export(&mut self, sides: &Sides, id: &SwitchId) -> Result<Vec<Producer>, ClientError> {
         ask_coordinators(
             self.source,
@@ -238,25 +263,30 @@ impl Switcher<'_> {
         .await
     }
 
+    /// Waits until both clusters report the same end offsets, and returns them by topic.
     async fn await_records(
         &mut self,
         sides: &Sides,
         order: &Order,
     ) -> Result<BTreeMap<String, Vec<Offset>>, ClientError> {
-        let [there, here] = sides.ids(order.serial).map(EndsQuestion);
-        until(async || {
-            let at_source = ask_all(self.source, &there);
-            let at_destination = ask_all(self.destination, &here);
-            let (theirs, ours) = tokio::join!(biased; at_source, at_destination);
-            sides.equal_ends(&order.topics, &theirs.joined, &ours.joined).map_err(|place| {
-                let why = why_not_ready(&place, &[&theirs, &ours]);
+        let [source_question, destination_question] = sides.ids(order.serial).map(EndsQuestion);
+        retry(async || {
+            let at_source = ask_all(self.source, &source_question);
+            let at_destination = ask_all(self.destination, &destination_question);
+            let (source, destination) = tokio::join!(biased; at_source, at_destination);
+            sides.equal_ends(&order.topics, &source.joined, &destination.joined).map_err(|place| {
+                let why = why_not_ready(&place, &[&source, &destination]);
                 not_yet(&format!("The last records of {place} have not arrived."), why)
             })
         })
         .await
     }
 
-    /// Everything after the decision. `stage` is the destination's.
+    /// Runs the steps after the decision: opens the destination for writes, redirects the clients,
+    /// and makes the source mirror the destination.
+    ///
+    /// `stage` is the destination's. `arrived` is `None` when resuming a switch that an earlier
+    /// attempt has decided.
     pub(super) async fn finish(
         &mut self,
         sides: &Sides,
@@ -264,68 +294,80 @@ impl Switcher<'_> {
         stage: Stage,
         arrived: Option<Arrived>,
     ) -> Result<(), ClientError> {
-        let [there, here] = sides.ids(order.serial);
+        let [source_id, destination_id] = sides.ids(order.serial);
         if stage == Stage::Opening && super::checksum_of(&order.topics) != order.terms.topics {
             return Err(refusal("The source does not show all fenced topics."));
         }
+
         let Arrived { ends, producers } = match arrived {
             Some(arrived) => arrived,
             None => Arrived {
                 ends: self.await_records(sides, order).await?,
                 producers: if stage == Stage::Opening {
-                    self.export(sides, &there).await?
+                    self.export(sides, &source_id).await?
                 } else {
                     Vec::new()
                 },
             },
         };
-        let ends = ends
-            .iter()
-            .map(|(topic, all)| (topic, all.iter().map(|end| ("end", end.to_string())).collect()));
-        change(self.destination, ("open", &here), ends).await?;
-        for some in producers.chunks(PRODUCERS_MAX).filter(|_| order.terms.moves_clients) {
-            let count = sides.destination.coordinator_epochs.len();
-            ask_coordinators(self.destination, &ImportQuestion(here.clone(), some.to_vec()), count)
-                .await?;
+
+        let ends = ends.iter().map(|(topic, offsets)| {
+            (topic, offsets.iter().map(|end| ("end", end.to_string())).collect())
+        });
+        change_topics(self.destination, "open", &destination_id, ends).await?;
+        if order.terms.moves_clients {
+            for chunk in producers.chunks(PRODUCERS_MAX) {
+                let count = sides.destination.coordinator_epochs.len();
+                let import = ImportQuestion(destination_id.clone(), chunk.to_vec());
+                ask_coordinators(self.destination, &import, count).await?;
+            }
         }
-        store(self.destination, &here.peer, &order.at(Stage::Serving)).await?;
+        store(self.destination, &destination_id.peer, &order.switch_at(Stage::Serving)).await?;
+
+        // Clients are redirected only once every leader at the destination takes writes.
         self.await_leaders(sides, order).await?;
-        store(self.source, &there.peer, &order.at(Stage::Left)).await?;
-        self.refused_for = self.refused_for.or(self.fenced_at.map(|at| at.elapsed()));
+        store(self.source, &source_id.peer, &order.switch_at(Stage::Left)).await?;
+        self.refused_for = self.refused_for.or(self.fenced_at.map(|since| since.elapsed()));
         (self.tell)("the destination takes writes");
-        set_registry(self.destination, &order.terms, &here, Stage::Serving).await?;
-        // Behind the common end, the source has only what no producer was told is stored.
+        set_registry(self.destination, &order.terms, &destination_id, Stage::Serving).await?;
+
+        // Reverse the mirrors. The source may truncate what it has past the common end, because
+        // none of that was acknowledged to a producer.
         let entries = vec![("link", order.reverse_link.clone()), (TRUNCATE, true.to_string())];
-        change(self.source, ("start", &there), order.topics.iter().map(|it| (it, entries.clone())))
-            .await?;
-        until(async || {
+        let topics = order.topics.iter().map(|topic| (topic, entries.clone()));
+        change_topics(self.source, "start", &source_id, topics).await?;
+        retry(async || {
             let source = questions::side(self.source).await?;
-            let is_shown = source.topics.values().all(|it| it.fence.as_ref() != Some(&there));
-            is_shown.then_some(()).ok_or_else(|| refusal("The source does not show its mirrors."))
+            if source.topics.values().any(|topic| topic.fence.as_ref() == Some(&source_id)) {
+                return Err(refusal("The source does not show its mirrors."));
+            }
+            Ok(())
         })
         .await?;
         (self.tell)("the source mirrors the destination");
+
         // From this round on, a permission that is revoked at the destination goes at the source too.
         if let Err(error) =
-            until(async || sync(self.source, &order.reverse_link, false).await).await
+            retry(async || sync(self.source, &order.reverse_link, false).await).await
         {
             (self.tell)(&format!("warning: the sync of the reversed link fails: {error}"));
         }
         Ok(())
     }
 
+    /// Waits until each partition has a leader at the destination that takes writes.
     async fn await_leaders(&mut self, sides: &Sides, order: &Order) -> Result<(), ClientError> {
-        let [_, here] = sides.ids(order.serial).map(EndsQuestion);
-        until(async || {
-            let told = ask_all(self.destination, &here).await;
+        let [_, question] = sides.ids(order.serial).map(EndsQuestion);
+        retry(async || {
+            let response = ask_all(self.destination, &question).await;
             let open = BTreeSet::from_iter(
-                told.joined.open.iter().map(|(topic, number)| (topic, *number)),
+                response.joined.open.iter().map(|(topic, number)| (topic, *number)),
             );
             let closed = sides.partitions(&order.topics).find(|place| !open.contains(place));
             let Some((topic, number)) = closed else { return Ok(()) };
 
             let place = TopicPartition::new(topic.clone(), number);
-            let why = why_not_ready(&place, &[&told]);
+            let why = why_not_ready(&place, &[&response]);
             Err(not_yet(&format!("No leader of {place} takes writes."), why))
         })
         .await

@@ -1,4 +1,5 @@
-//! Makes one list of acts from the brokers' answers. Pure.
+//! Merges the brokers' answers into one list of acts, the destructive changes that `vltava undo`
+//! shows. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,21 +17,21 @@ const TOGETHER_MS: Millis = 10_000;
 /// An act in the list.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its id, which stays the same while it is listed.
+    /// Eight hex digits that stay the same for as long as the act is listed.
     pub id: String,
-    /// Its time.
+    /// When the act happened, in milliseconds since the Unix epoch.
     pub time: Millis,
-    /// The principal that has asked for it; empty if none has.
+    /// The principal that asked for the act; empty if there was none.
     pub who: String,
-    /// The topic or the group that it has hit; empty for others.
+    /// The name of the affected topic or group; empty for other acts.
     pub subject: String,
-    /// The act in words.
+    /// A description of the act for people.
     pub what: String,
-    /// The reason why it cannot be undone, or that it has been.
+    /// Says why the act cannot be undone, or that it has been. `None` if it can be undone.
     pub remark: Option<String>,
-    /// If it is itself a step of undo: the id of the act that it takes back.
+    /// If the act is itself a step of an undo: the id of the act that it takes back.
     pub(super) undoes: Option<String>,
-    /// Whether a command has taken it back, or begun to.
+    /// Whether a command has taken the act back, or has begun to.
     pub(super) is_undone: bool,
     pub(super) kind: Kind,
 }
@@ -38,38 +39,49 @@ pub struct Entry {
 /// The things that an act has destroyed.
 #[derive(Clone, Debug)]
 pub(super) enum Kind {
+    /// A whole topic.
     Topic(Lost),
+    /// The records that DeleteRecords has removed from the start of a topic's logs.
     Records(Lost),
+    /// The earlier retention or cleanup policy, and the records that each topic has lost since.
     Limits(Limits, Vec<Lost>),
     Acls(Vec<Acl>),
+    /// The committed offsets of a group.
     Offsets(LostOffsets),
 }
 
-/// The kept records of one topic.
+/// The records that one topic has lost, and the copies of them that brokers have kept.
 #[derive(Clone, Debug)]
 pub(super) struct Lost {
     pub(super) topic: Topic,
-    /// The time of the first loss; none if the topic was deleted.
+    /// When the topic first lost records from the start of its logs. `None` if the whole topic was
+    /// deleted.
     pub(super) since: Option<Millis>,
     /// The copies of each partition, the best first.
     pub(super) copies: BTreeMap<PartitionId, Vec<(NodeId, Held)>>,
     /// The time of the deletion.
     pub(super) time: Millis,
-    /// The key of the last act that has restored them, the name of their topic then, and its source.
+    /// The last restoration of the records: the key of its act, the new topic's name, and its source.
     pub(super) restored: Option<(String, String, Source)>,
     pub(super) times_restored: usize,
-    /// If the topic has given way to a restored one: the name under which its records are to return.
+    /// If undo has replaced this topic with a restored one of the same name: the name under which
+    /// this topic's records are to return.
     pub(super) moves_to: Option<String>,
 }
 
-/// The returns of records by the id of their topic, and the new names of topics that have given way.
+/// The earlier restorations, indexed by topic id.
 #[derive(Default)]
-struct Returns<'a> {
+struct Restorations<'a> {
+    /// The restorations of each topic's records, as in [`Survey::restorations`].
     by_topic: BTreeMap<TopicId, Vec<(&'a str, &'a str, &'a Source)>>,
+    /// For each topic that undo has replaced: the source of the topic that took its name.
     moves: BTreeMap<TopicId, &'a Source>,
 }
 
-/// The greater copy is the better one. A replica that was in sync, and has synced its log, has all committed records.
+/// Returns a key by which the better of two copies of a partition is the greater.
+///
+/// Being whole counts most: a replica that was in sync, and has synced its log, has all committed
+/// records.
 pub(super) fn rank(held: &Held) -> impl Ord + use<> {
     let is_whole = held.is_complete && held.epoch.is_some();
     let note = &held.note;
@@ -86,8 +98,8 @@ impl Lost {
     /// The number of offsets in the best copies.
     pub(super) fn records(&self) -> Offset {
         let best = self.copies.values().filter_map(|copies| copies.first());
-        best.filter(|(_, it)| it.note.end < Offset::MAX)
-            .map(|(_, it)| it.note.end - it.note.start)
+        best.filter(|(_, held)| held.note.end < Offset::MAX)
+            .map(|(_, held)| held.note.end - held.note.start)
             .sum()
     }
 
@@ -98,27 +110,37 @@ impl Lost {
         let start = |held: &Held| held.note.start - held.given_up;
         let end = |held: &Held| held.taken_to.unwrap_or(held.note.end);
         let mut taken = start(best)..end(best);
-        // The best copy of a front may be that of a replica that has come later, or lags.
-        for (_, other) in copies.iter().filter(|_| self.since.is_some()) {
-            taken.start = taken.start.min(start(other));
-            if !best.is_complete {
-                taken.end = taken.end.max(end(other));
+
+        // For records from the start of a log, the best copy may be that of a replica that joined
+        // later, or lags. The other copies then show how much was really taken.
+        if self.since.is_some() {
+            for (_, other) in copies {
+                taken.start = taken.start.min(start(other));
+                if !best.is_complete {
+                    taken.end = taken.end.max(end(other));
+                }
             }
         }
+
         let both = [taken.start..best.note.start, best.note.end..taken.end];
         both.into_iter().filter(|offsets| !offsets.is_empty()).collect()
     }
 
     /// The number of offsets that are known to be no longer kept.
     fn given_up(&self) -> Offset {
-        self.copies.keys().flat_map(|at| self.lacking(*at)).map(|it| it.end - it.start).sum()
+        self.copies
+            .keys()
+            .flat_map(|partition| self.lacking(*partition))
+            .map(|offsets| offsets.end - offsets.start)
+            .sum()
     }
 
     /// Whether it is certain that the deleted topic had no records.
     pub(super) fn is_empty(&self) -> bool {
         let best = self.copies.values().filter_map(|copies| copies.first());
-        let empty = best
-            .filter(|(_, it)| it.is_complete && it.epoch.is_some() && it.note.start == it.note.end);
+        let empty = best.filter(|(_, held)| {
+            held.is_complete && held.epoch.is_some() && held.note.start == held.note.end
+        });
         empty.count() == self.topic.partitions
     }
 
@@ -126,6 +148,7 @@ impl Lost {
         self.topic.settings.get("masked.tags").is_some_and(|tags| !tags.trim().is_empty())
     }
 
+    /// Says that the records were restored, or why they cannot be. `None` if they can be.
     fn remark(&self) -> Option<String> {
         let topic = &self.topic;
         let is_masked = self.is_masked();
@@ -143,9 +166,11 @@ impl Lost {
     }
 }
 
-fn entry(
+/// Builds an entry. `identity` is any text that tells the act from all others, and yields its id.
+fn new_entry(
     identity: &str,
-    (time, who): (Millis, &str),
+    time: Millis,
+    who: &str,
     subject: &str,
     what: String,
     kind: Kind,
@@ -160,20 +185,21 @@ fn entry(
         Kind::Limits(_, lost) => lost.iter().any(|lost| lost.restored.is_some()),
         Kind::Acls(_) | Kind::Offsets(_) => false,
     };
-    let id = id_of(identity);
+
+    let id = act_id(identity);
     let who = who.to_owned();
     let subject = subject.to_owned();
     Entry { id, time, who, subject, what, remark, undoes: None, is_undone, kind }
 }
 
-fn id_of(identity: &str) -> String {
+fn act_id(identity: &str) -> String {
     format!("{:08x}", checksum(identity.as_bytes()))
 }
 
 /// Marks the steps of undo, and the acts that they take back.
-fn mark_steps(all: &mut [Entry]) {
-    let undone = BTreeSet::from_iter(all.iter().filter_map(|entry| entry.undoes.clone()));
-    for entry in all {
+fn mark_steps(entries: &mut [Entry]) {
+    let undone = BTreeSet::from_iter(entries.iter().filter_map(|entry| entry.undoes.clone()));
+    for entry in entries {
         if let Some(act) = &entry.undoes {
             entry.remark.get_or_insert_with(|| format!("a step in the undo of {act}"));
         } else if undone.contains(&entry.id) {
@@ -188,9 +214,34 @@ fn mark_steps(all: &mut [Entry]) {
 impl Survey {
     /// The acts that are within their window, or whose records are still kept, the oldest first.
     pub fn entries(&self) -> Vec<Entry> {
-        let returns = self.returns();
-        let mut all = self.of_metadata(&returns);
-        all.extend(self.of_records(&returns));
+        let restorations = self.index_restorations();
+        let mut entries = self.metadata_entries(&restorations);
+        entries.extend(self.delete_records_entries(&restorations));
+        entries.extend(self.offset_entries());
+        entries.sort_by_key(|entry| entry.time);
+        mark_steps(&mut entries);
+
+        // A change of limits cannot be undone once its topic is gone. Go from new to old, so that
+        // only later deletions count.
+        let mut deleted = BTreeSet::new();
+        for Entry { subject, remark, kind, .. } in entries.iter_mut().rev() {
+            match kind {
+                Kind::Topic(lost) if lost.restored.is_none() && lost.moves_to.is_none() => {
+                    deleted.insert(subject.clone());
+                }
+                Kind::Limits(..) if deleted.contains(subject) => {
+                    *remark = Some("cannot be undone: the topic was deleted since".to_owned());
+                }
+                _ => {}
+            }
+        }
+        entries
+    }
+
+    /// Lists the acts by which groups have lost offsets. Offsets that went with a deleted topic
+    /// belong to that topic's entry.
+    fn offset_entries(&self) -> Vec<Entry> {
+        let mut entries = Vec::new();
         for (broker, held) in self.held() {
             let Cause::Offsets(groups) = &held.note.cause else { continue };
             for lost in groups.iter().filter(|lost| lost.how != How::WithTopic) {
@@ -202,51 +253,48 @@ impl Survey {
                 );
                 let identity = format!("{broker} {} {group}", held.note.since);
                 let kind = Kind::Offsets(lost.clone());
-                let entry = entry(&identity, (held.note.since, who), group, what, kind);
-                all.push(Entry { undoes: undoes.clone(), ..entry });
+                let entry = new_entry(&identity, held.note.since, who, group, what, kind);
+                entries.push(Entry { undoes: undoes.clone(), ..entry });
             }
         }
-        all.sort_by_key(|entry| entry.time);
-        mark_steps(&mut all);
-        let mut deleted = BTreeSet::new();
-        for Entry { subject, remark, kind, .. } in all.iter_mut().rev() {
-            match kind {
-                Kind::Topic(lost) if lost.restored.is_none() && lost.moves_to.is_none() => {
-                    deleted.extend([subject.clone()])
-                }
-                Kind::Limits(..) if deleted.contains(subject) => {
-                    *remark = Some("cannot be undone: the topic was deleted since".to_owned());
-                }
-                _ => {}
-            }
-        }
-        all
+        entries
     }
 
-    fn returns(&self) -> Returns<'_> {
-        let mut returns = Returns::default();
+    fn index_restorations(&self) -> Restorations<'_> {
+        let mut index = Restorations::default();
         for restoration @ (_, _, source) in self.restorations() {
-            returns.by_topic.entry(source.topic_id).or_default().push(restoration);
-            returns.moves.extend(source.namesake.map(|id| (id, source)));
+            index.by_topic.entry(source.topic_id).or_default().push(restoration);
+            index.moves.extend(source.namesake.map(|id| (id, source)));
         }
-        returns
+        index
     }
 }
 
-impl Returns<'_> {
-    /// The kept records of a topic, with the time of its deletion if it is deleted.
+impl Restorations<'_> {
+    /// Describes what `topic` has lost, from the folders that brokers have kept. `deleted` is the
+    /// time at which the whole topic was deleted, if it was.
     fn lost(&self, topic: &Topic, held: Vec<(NodeId, &Held)>, deleted: Option<Millis>) -> Lost {
-        let since = held.iter().map(|(_, it)| it.note.since).min().filter(|_| deleted.is_none());
+        let since = if deleted.is_none() {
+            held.iter().map(|(_, held)| held.note.since).min()
+        } else {
+            None
+        };
         let mut copies = BTreeMap::<_, Vec<_>>::new();
         for (broker, held) in held {
             copies.entry(held.note.partition).or_default().push((broker, held.clone()));
         }
-        copies
-            .values_mut()
-            .for_each(|all| all.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held))));
-        let all = self.by_topic.get(&topic.id).into_iter().flatten();
-        let all = Vec::from_iter(all.filter(|(.., source)| source.since == since));
-        let restored = all
+        for partition_copies in copies.values_mut() {
+            partition_copies.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held)));
+        }
+
+        let restorations: Vec<_> = self
+            .by_topic
+            .get(&topic.id)
+            .into_iter()
+            .flatten()
+            .filter(|(.., source)| source.since == since)
+            .collect();
+        let restored = restorations
             .last()
             .map(|(key, name, source)| ((*key).to_owned(), (*name).to_owned(), (*source).clone()));
         let moves_to = self.moves.get(&topic.id).and_then(|source| source.namesake_as.clone());
@@ -257,7 +305,7 @@ impl Returns<'_> {
             copies,
             time,
             restored,
-            times_restored: all.len(),
+            times_restored: restorations.len(),
             moves_to,
         }
     }
@@ -267,19 +315,24 @@ impl Returns<'_> {
         let name = lost.topic.name.clone();
         let gave_way_to = self.moves.get(&lost.topic.id);
         let verb = if gave_way_to.is_some() { "replaced by undo" } else { "deleted" };
-        let size = (!lost.copies.is_empty())
-            .then(|| format!(", with {}", counted(lost.records(), "record")));
-        let what = format!("topic {name}: {verb}{}", size.unwrap_or_default());
-        let undoes = gave_way_to.map(|source| id_of(&format!("{UNDO}topic:{}", source.topic_id)));
-        Entry { undoes, ..entry(key, (act.time, &act.who), &name, what, Kind::Topic(lost)) }
+        let size = if lost.copies.is_empty() {
+            String::new()
+        } else {
+            format!(", with {}", counted(lost.records(), "record"))
+        };
+        let what = format!("topic {name}: {verb}{size}");
+        let undoes = gave_way_to.map(|source| act_id(&format!("{UNDO}topic:{}", source.topic_id)));
+        Entry { undoes, ..new_entry(key, act.time, &act.who, &name, what, Kind::Topic(lost)) }
     }
 }
 
 impl Survey {
-    fn of_metadata(&self, returns: &Returns<'_>) -> Vec<Entry> {
+    /// Lists the acts that the controller has stored: deleted topics, changed limits and removed
+    /// ACLs. An act is listed while it is within the window, or while records of it are kept.
+    fn metadata_entries(&self, restorations: &Restorations<'_>) -> Vec<Entry> {
         let (now, window_ms) = self.time_and_window();
-        let mut all = Vec::new();
-        let mut acls = BTreeMap::new();
+
+        // The kept folders, by deleted topic's id or by the key of the change, then by topic name.
         let mut by_act = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
         for (broker, held) in self.held() {
             let act = match &held.note.cause {
@@ -294,52 +347,59 @@ impl Survey {
                 .or_default()
                 .push((broker, held));
         }
+
+        let mut entries = Vec::new();
+        let mut acls = BTreeMap::new();
         for (key, act) in &self.newest().acts {
             let stamp = (act.time, act.who.as_str());
             let is_recent = now.saturating_sub(act.time) <= window_ms;
             match &act.change {
                 Change::Topic(topic) => {
                     let held = by_act.remove(&topic.id.to_string()).into_iter().flatten();
-                    let lost = returns.lost(
+                    let lost = restorations.lost(
                         topic,
                         held.flat_map(|(_, held)| held).collect(),
                         Some(act.time),
                     );
                     if is_recent || !lost.copies.is_empty() {
-                        all.push(self.with_unreadable(returns.deletion(key, act, lost)));
+                        entries.push(self.with_unreadable(restorations.deletion(key, act, lost)));
                     }
                 }
                 Change::Limits(limits) => {
                     let topics = by_act.remove(key).into_iter().flatten();
                     let lost = Vec::from_iter(topics.filter_map(|(name, held)| {
-                        Some(Lost { time: act.time, ..returns.lost(self.topic(name)?, held, None) })
+                        Some(Lost {
+                            time: act.time,
+                            ..restorations.lost(self.topic(name)?, held, None)
+                        })
                     }));
                     if is_recent || !lost.is_empty() {
                         let what = format!("{}; {}", changed(limits), self.loss(limits, &lost));
                         let kind = Kind::Limits(limits.clone(), lost);
-                        let entry = entry(key, stamp, &limits.resource, what, kind);
-                        all.push(Entry { undoes: act.undoes.clone(), ..entry });
+                        let entry =
+                            new_entry(key, act.time, &act.who, &limits.resource, what, kind);
+                        entries.push(Entry { undoes: act.undoes.clone(), ..entry });
                     }
                 }
                 Change::Acls(removed) if is_recent => {
+                    // The acts of one request share their key up to the last colon, and make one entry.
                     let request = key.rsplit_once(':').map_or(key.as_str(), |(request, _)| request);
-                    acls.entry(request)
-                        .or_insert((stamp, Vec::new()))
-                        .1
-                        .extend(removed.iter().cloned());
+                    let (_, request_acls) = acls.entry(request).or_insert((stamp, Vec::new()));
+                    request_acls.extend(removed.iter().cloned());
                 }
                 Change::Acls(_) | Change::Restored(..) => {}
             }
         }
-        all.extend(acls.into_iter().map(|(request, (stamp, acls))| {
+
+        for (request, ((time, who), acls)) in acls {
             let first = acls.first().map(|acl: &Acl| {
                 format!(", such as one of {} for {}", acl.principal, acl.resource_name)
             });
             let what =
                 format!("{} removed{}", counted(acls.len(), "ACL"), first.unwrap_or_default());
-            entry(request, stamp, "", what, Kind::Acls(acls))
-        }));
-        all
+            entries.push(new_entry(request, time, who, "", what, Kind::Acls(acls)));
+        }
+        entries
     }
 
     /// A deleted topic without a known copy may still have one among the folders whose notes cannot be read.
@@ -354,6 +414,7 @@ impl Survey {
         entry
     }
 
+    /// Says how many of the records that a change of limits has deleted are still kept.
     fn loss(&self, limits: &Limits, lost: &[Lost]) -> String {
         match self.topic(&limits.resource).and_then(|topic| topic.obstacle.as_ref()) {
             Some(kind) => format!("the topic is {kind}, so its records are not kept"),
@@ -365,45 +426,44 @@ impl Survey {
         }
     }
 
-    /// DeleteRecords goes to each leader, so its notes are put together here.
-    fn of_records(&self, returns: &Returns<'_>) -> Vec<Entry> {
-        let mut notes =
-            Vec::from_iter(self.held().filter_map(|(broker, held)| match &held.note.cause {
-                Cause::Records(who) => Some((
-                    (held.note.topic.as_str(), who.as_str()),
-                    held.note.since,
-                    (broker, held),
-                )),
-                _ => None,
-            }));
-        notes.sort_by_key(|(subject, since, _)| (*subject, *since));
-        let mut acts: Vec<(_, Millis, Vec<(NodeId, &Held)>)> = Vec::new();
-        for (subject, since, copy) in notes {
-            let is_new = |all: &[(_, &Held)]| {
-                all.iter().all(|(_, it)| it.note.partition != copy.1.note.partition)
-            };
-            match acts.last_mut() {
-                Some((same, first, all))
-                    if *same == subject && since - *first <= TOGETHER_MS && is_new(all) =>
-                {
-                    all.push(copy)
-                }
-                _ => acts.push((subject, since, vec![copy])),
+    /// Lists the acts of DeleteRecords.
+    ///
+    /// Such a request goes to each leader and not to the controller, so each partition has its own
+    /// note. Notes of the same topic and principal within [`TOGETHER_MS`] count as one act, until a
+    /// partition occurs a second time.
+    fn delete_records_entries(&self, restorations: &Restorations<'_>) -> Vec<Entry> {
+        let mut notes = Vec::new();
+        for (broker, held) in self.held() {
+            if let Cause::Records(who) = &held.note.cause {
+                let subject = (held.note.topic.as_str(), who.as_str());
+                notes.push((subject, broker, held));
             }
         }
-        let each = acts.into_iter().filter_map(|((name, who), since, held)| {
-            let lost = returns.lost(self.topic(name)?, held, None);
-            let all = counted(lost.records() + lost.given_up(), "record");
-            let what = format!("topic {name}: {all} deleted{}", not_kept(lost.given_up()));
-            Some(entry(
-                &format!("{name} {since} {who}"),
-                (since, who),
-                name,
-                what,
-                Kind::Records(lost),
-            ))
-        });
-        each.collect()
+        notes.sort_by_key(|(subject, _, held)| (*subject, held.note.since));
+
+        let mut acts: Vec<(_, Millis, Vec<(NodeId, &Held)>)> = Vec::new();
+        for (subject, broker, held) in notes {
+            if let Some((last_subject, first_time, copies)) = acts.last_mut()
+                && *last_subject == subject
+                && held.note.since - *first_time <= TOGETHER_MS
+                && copies.iter().all(|(_, copy)| copy.note.partition != held.note.partition)
+            {
+                copies.push((broker, held));
+            } else {
+                acts.push((subject, held.note.since, vec![(broker, held)]));
+            }
+        }
+
+        let mut entries = Vec::new();
+        for ((name, who), since, copies) in acts {
+            let Some(topic) = self.topic(name) else { continue };
+            let lost = restorations.lost(topic, copies, None);
+            let records = counted(lost.records() + lost.given_up(), "record");
+            let what = format!("topic {name}: {records} deleted{}", not_kept(lost.given_up()));
+            let identity = format!("{name} {since} {who}");
+            entries.push(new_entry(&identity, since, who, name, what, Kind::Records(lost)));
+        }
+        entries
     }
 }
 
@@ -423,8 +483,8 @@ fn changed(limits: &Limits) -> String {
         (_, "") => "all brokers".to_owned(),
         (_, id) => format!("broker {id}"),
     };
-    let each = limits.values.iter().map(|(key, (old, new))| {
+    let changes = limits.values.iter().map(|(key, (old, new))| {
         format!("{key} from {} to {}", value(old.as_ref()), value(new.as_ref()))
     });
-    format!("{resource}: {}", Vec::from_iter(each).join(", "))
+    format!("{resource}: {}", Vec::from_iter(changes).join(", "))
 }

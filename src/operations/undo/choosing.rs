@@ -6,18 +6,19 @@
 use super::acts::{Entry, Kind};
 
 impl Entry {
-    /// The act with this id, or the one that has hit the topic or group of this name. The error is for people.
-    pub fn find<'a>(all: &'a [Self], wanted: &str) -> Result<&'a Self, String> {
-        if let Some(entry) = all.iter().find(|entry| entry.id == wanted) {
+    /// Finds the act whose id is `wanted`, or else the act that affected the topic or group of that
+    /// name. The error is a message for the user.
+    pub fn find<'a>(entries: &'a [Self], wanted: &str) -> Result<&'a Self, String> {
+        if let Some(entry) = entries.iter().find(|entry| entry.id == wanted) {
             return Ok(entry);
         }
-        choose(Vec::from_iter(all.iter().filter(|entry| entry.subject == wanted)), wanted)
+        choose(Vec::from_iter(entries.iter().filter(|entry| entry.subject == wanted)), wanted)
     }
 
     /// As [`Entry::find`], among the deletions of topics with this name.
-    pub fn find_deletion<'a>(all: &'a [Self], name: &str) -> Result<&'a Self, String> {
-        let of_topic = all.iter().filter(|entry| entry.is_deletion() && entry.subject == name);
-        choose(Vec::from_iter(of_topic), name)
+    pub fn find_deletion<'a>(entries: &'a [Self], name: &str) -> Result<&'a Self, String> {
+        let deletions = entries.iter().filter(|entry| entry.is_deletion() && entry.subject == name);
+        choose(Vec::from_iter(deletions), name)
     }
 
     /// Whether somebody has deleted a topic by this act.
@@ -26,10 +27,12 @@ impl Entry {
     }
 }
 
+/// Picks the only act that can still be undone among those after the last undone act. If there is
+/// none, returns the latest act, whose remark says why.
 fn choose<'a>(mut acts: Vec<&'a Entry>, name: &str) -> Result<&'a Entry, String> {
     acts.retain(|entry| entry.undoes.is_none());
     let undone = acts.iter().rposition(|entry| entry.is_undone);
-    let later = &acts[undone.map_or(0, |at| at + 1)..];
+    let later = &acts[undone.map_or(0, |index| index + 1)..];
     let open = Vec::from_iter(later.iter().filter(|entry| entry.remark.is_none()));
     match open.as_slice() {
         [] => {

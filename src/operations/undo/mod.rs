@@ -1,4 +1,4 @@
-//! Lists destructive acts, and takes one back: the work of `vltava undo` and of the console.
+//! Lists destructive changes, called acts, and takes one back. `vltava undo` and the console use it.
 //!
 //! # The life of a deleted topic
 //!
@@ -10,10 +10,12 @@
 //!    difference between what the act took and what is left.
 //! 4. [`Plan::execute`] sends the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
 //!    Only the replica with the best log is in sync. The others begin with their own, and compare them as followers do.
-//! 5. If a client has created the topic again, the controller deletes this namesake in the same batch. Its records then
-//!    return under another name, by the same steps, and no broker gives them up before that.
+//! 5. If a client has created a topic of the same name since, called a namesake, the controller
+//!    deletes it in the same batch. The namesake's records then return under another name, by the
+//!    same steps, and no broker gives them up before that.
 //!
-//! Records from the front of a topic return in the same way, in another topic: a follower never lowers its log start.
+//! Records that were deleted from the start of a log return in the same way, but in another topic,
+//! because a follower never lowers its log start offset.
 //! Offsets, settings and ACLs return by ordinary requests.
 //!
 //! [`Source`]: vltava_protocol::undo::Source
@@ -56,28 +58,34 @@ const ALIVE_WITHIN: Duration = Duration::from_secs(5);
 /// A future in a box is compiled here, and not once more in each crate that awaits it.
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + 'a>>;
 
-/// The answers of all brokers.
+/// What all brokers have kept for undo.
 #[derive(Debug, Default)]
 pub struct Survey {
+    /// The answer of each broker that supports undo. Never empty.
     brokers: BTreeMap<NodeId, Holdings>,
-    /// The registered brokers, those that are fenced last.
+    /// All registered brokers, with the fenced ones last.
     registered: Vec<NodeId>,
     /// A line for each broker or disk whose folders are unknown.
     pub gaps: Vec<String>,
-    /// The brokers of Kafka and of earlier releases, which keep nothing.
+    /// The brokers that run Kafka or an earlier release, and therefore keep nothing.
     others: Vec<NodeId>,
 }
 
 impl Survey {
-    /// Asks all brokers; with a topic's name, for the traces of its deleted records too. Waits for those that have
-    /// not carried out all acts yet, or names them in `gaps`.
+    /// Asks all brokers what they have kept. If `traced` names a topic, they also search for any
+    /// traces of its deleted records.
+    ///
+    /// Waits for brokers that are still carrying out an act, and names them in `gaps` if they take
+    /// too long.
     pub fn take<'a>(cluster: &'a mut Cluster, traced: Option<&'a str>) -> Pending<'a, Self> {
         Box::pin(async move {
             let mut pause = Pause::until(CARRIED_OUT_WITHIN);
-            let mut first = None;
+            let mut first_offset = None;
             loop {
                 let mut survey = Self::ask(cluster, traced).await?;
-                let late = survey.late(*first.get_or_insert(survey.newest().offset));
+                // Wait only for the acts that the first round knew of, not for later ones.
+                let offset = *first_offset.get_or_insert(survey.newest().offset);
+                let late = survey.late(offset);
                 if late.is_empty() || !pause.again().await {
                     survey.gaps.extend(late);
                     return Ok(survey);
@@ -86,36 +94,48 @@ impl Survey {
         })
     }
 
-    /// A line for each broker whose folders may lack something of the acts up to this offset of the metadata.
+    /// Returns a line for each reason why the answers may lack something about the acts up to this
+    /// `offset` of the metadata log.
     fn late(&self, offset: Offset) -> Vec<String> {
-        let late = self
-            .brokers
-            .iter()
-            .filter(|(_, it)| it.is_keeping || it.offset < offset)
-            .map(|(id, _)| format!("broker {id} has not caught up with the deletions"));
+        let mut lines = Vec::new();
+        for (id, holdings) in &self.brokers {
+            if holdings.is_keeping || holdings.offset < offset {
+                lines.push(format!("broker {id} has not caught up with the deletions"));
+            }
+        }
+
         // Without an answer from each broker, the plan has a warning already.
         let is_complete = self.brokers.len() == self.registered.len();
-        let has_none =
-            |at: &&_| is_complete && self.brokers.values().all(|it| it.unasked.contains(at));
-        let orphan = self.newest().unasked.iter().find(has_none);
-        late.chain(orphan.map(|at| format!("{OFFSETS_TOPIC}-{at} has no coordinator"))).collect()
+        let orphan = self.newest().unasked.iter().find(|partition| {
+            is_complete
+                && self.brokers.values().all(|holdings| holdings.unasked.contains(partition))
+        });
+        if let Some(partition) = orphan {
+            lines.push(format!("{OFFSETS_TOPIC}-{partition} has no coordinator"));
+        }
+        lines
     }
 
+    /// Asks each broker once. Fails if the user lacks the permission, or if no broker that supports
+    /// undo answers.
     async fn ask(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
         let mut brokers = cluster.registered().await?.brokers;
         brokers.sort_by_key(|broker| (broker.is_fenced, broker.broker_id));
         let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
         request.unknown_tags.push(tag::UNDO, traced.unwrap_or_default().as_bytes());
         let registered = brokers.iter().map(|broker| broker.broker_id).collect();
-        let serving =
-            Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced).map(|it| it.broker_id));
+        let serving = Vec::from_iter(
+            brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id),
+        );
+
         // Only a broker that is alive gets the time to read all its folders.
         let nothing = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let alive = cluster.ask_each(&serving, &nothing, ALIVE_WITHIN).await.into_iter();
-        let serving = Vec::from_iter(alive.filter_map(|(id, answer)| answer.ok().map(|_| id)));
+        let alive = Vec::from_iter(alive.filter(|(_, answer)| answer.is_ok()).map(|(id, _)| id));
+
         let mut survey = Self { registered, ..Self::default() };
         let mut answers =
-            BTreeMap::from_iter(cluster.ask_each(&serving, &request, ANSWERED_WITHIN).await);
+            BTreeMap::from_iter(cluster.ask_each(&alive, &request, ANSWERED_WITHIN).await);
         for id in brokers.iter().map(|broker| broker.broker_id) {
             let Some(Ok(answer)) = answers.remove(&id) else {
                 survey.gaps.push(format!("broker {id} does not answer"));
@@ -127,14 +147,16 @@ impl Survey {
             )?;
             survey.add(id, answer.unknown_tags.get(tag::UNDO));
         }
+
         if survey.brokers.is_empty() {
-            let none = "no broker answers that can undo anything".to_owned();
-            return Err(refusal(survey.gaps.iter().fold(none, |text, gap| text + "; " + gap)));
+            let summary = "no broker answers that can undo anything".to_owned();
+            return Err(refusal(survey.gaps.iter().fold(summary, |text, gap| text + "; " + gap)));
         }
         Ok(survey)
     }
 
-    /// Takes in the tagged field of a broker's answer.
+    /// Adds the answer of broker `id`. `field` is its tagged field for undo, which Kafka and earlier
+    /// releases do not send.
     fn add(&mut self, id: NodeId, field: Option<&[u8]>) {
         match field.map(decode::<Holdings>) {
             Some(Ok(holdings)) => {
@@ -151,7 +173,10 @@ impl Survey {
 
     /// The answer of the broker with the newest metadata.
     fn newest(&self) -> &Holdings {
-        self.brokers.values().max_by_key(|it| it.offset).expect("a survey has an answer")
+        self.brokers
+            .values()
+            .max_by_key(|holdings| holdings.offset)
+            .expect("a survey has an answer")
     }
 
     /// The brokers' time, and `undo.window.ms`.
@@ -159,25 +184,33 @@ impl Survey {
         (self.newest().now, self.newest().window_ms)
     }
 
-    /// The lines that a reader of the list must know too.
+    /// Returns the caveats that are printed with the list of acts.
     pub fn notes(&self) -> Vec<String> {
-        let orders = self.newest().orders.iter().map(|it| {
-            format!("the order to purge {it} stands: purge again when all brokers are back")
-        });
-        let others = self
-            .others
+        let newest = self.newest();
+        let mut notes = self.gaps.clone();
+        notes.extend(self.unreadable());
+        notes.extend(self.unlisted());
+        for id in &self.others {
+            notes.push(format!("broker {id} runs Kafka or an earlier release, and keeps nothing"));
+        }
+        for order in &newest.orders {
+            notes.push(format!(
+                "the order to purge {order} stands: purge again when all brokers are back"
+            ));
+        }
+
+        let unsupported = newest
+            .topics
             .iter()
-            .map(|id| format!("broker {id} runs Kafka or an earlier release, and keeps nothing"));
-        let mut left_out =
-            self.newest().topics.iter().filter_map(|it| Some((&it.name, it.obstacle.as_ref()?)));
-        let left_out = left_out.find(|(_, kind)| **kind != Obstacle::Internal).map(|(name, kind)| {
-            format!("nothing is kept of tiered, diskless and mirrored topics: {name}, for one, is {kind}")
-        });
-        let gaps = self.gaps.iter().cloned().chain(self.unreadable()).chain(self.unlisted());
-        gaps.chain(others).chain(orders).chain(left_out).collect()
+            .filter_map(|topic| Some((&topic.name, topic.obstacle.as_ref()?)))
+            .find(|(_, kind)| **kind != Obstacle::Internal);
+        if let Some((name, kind)) = unsupported {
+            notes.push(format!("nothing is kept of tiered, diskless and mirrored topics: {name}, for one, is {kind}"));
+        }
+        notes
     }
 
-    /// The list for programs.
+    /// Returns the list of acts, with its caveats, as JSON.
     pub fn to_json(&self) -> Value {
         let act = |Entry { id, time, who, what, remark, kind, .. }| {
             let has_records = !matches!(kind, acts::Kind::Acls(_) | acts::Kind::Offsets(_));
@@ -187,49 +220,53 @@ impl Survey {
         json!({"windowMs": self.newest().window_ms, "acts": acts, "notes": self.notes()})
     }
 
-    /// The places that have deleted records of the topic that the survey has named.
+    /// Returns a line for each place that still has deleted records of the topic that was given to
+    /// [`Survey::take`].
     pub fn traces(&self) -> Vec<String> {
-        let each = self.brokers.iter();
-        each.flat_map(|(id, it)| {
-            it.traces.iter().map(move |trace| format!("broker {id} has {trace}"))
-        })
-        .collect()
+        let mut lines = Vec::new();
+        for (id, holdings) in &self.brokers {
+            lines.extend(holdings.traces.iter().map(|trace| format!("broker {id} has {trace}")));
+        }
+        lines
     }
 
     /// The topics that were restored from the records of topics with this name.
     pub fn restored_from(&self, topic: &str) -> Vec<&str> {
-        let each =
-            self.restorations().filter(|(_, name, source)| source.topic == topic && *name != topic);
-        each.map(|(_, name, _)| name).collect()
+        self.restorations()
+            .filter(|(_, name, source)| source.topic == topic && *name != topic)
+            .map(|(_, name, _)| name)
+            .collect()
     }
 
-    /// Whether any broker knows of a topic with this name, be it deleted.
+    /// Whether any broker knows of an existing or deleted topic with this name.
     pub fn knows(&self, topic: &str) -> bool {
-        let is_deletion = |act: &Act| matches!(&act.change, Change::Topic(it) if it.name == topic);
+        let is_deletion =
+            |act: &Act| matches!(&act.change, Change::Topic(deleted) if deleted.name == topic);
         self.topic(topic).is_some()
             || self.newest().acts.values().any(is_deletion)
             || !self.traces().is_empty()
     }
 
-    /// The key, the new topic's name and the source of each return of records, the oldest first.
+    /// Lists each act that has restored records, oldest first: its key in the metadata, the name of
+    /// the new topic, and where the records came from.
     fn restorations(&self) -> impl Iterator<Item = (&str, &str, &Source)> {
-        let mut all =
-            Vec::from_iter(self.newest().acts.iter().filter_map(|(key, act)| match &act.change {
-                Change::Restored(name, source) => {
-                    Some((act.time, (key.as_str(), name.as_str(), source)))
-                }
-                _ => None,
-            }));
-        all.sort_by_key(|(time, _)| *time);
-        all.into_iter().map(|(_, restoration)| restoration)
+        let mut restorations = Vec::new();
+        for (key, act) in &self.newest().acts {
+            if let Change::Restored(name, source) = &act.change {
+                restorations.push((act.time, (key.as_str(), name.as_str(), source)));
+            }
+        }
+        restorations.sort_by_key(|(time, _)| *time);
+        restorations.into_iter().map(|(_, restoration)| restoration)
     }
 
+    /// Lists every kept folder, with the broker that has it.
     fn held(&self) -> impl Iterator<Item = (NodeId, &Held)> {
-        self.brokers.iter().flat_map(|(id, it)| it.held.iter().map(|held| (*id, held)))
+        self.brokers.iter().flat_map(|(id, holdings)| holdings.held.iter().map(|held| (*id, held)))
     }
 
     fn topic(&self, name: &str) -> Option<&Topic> {
-        self.brokers.values().flat_map(|it| &it.topics).find(|topic| topic.name == name)
+        self.brokers.values().flat_map(|holdings| &holdings.topics).find(|topic| topic.name == name)
     }
 }
 

@@ -18,7 +18,8 @@ use vltava_protocol::undo::{Limits, LostOffsets, Position};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
-/// A run brings a topic back, then its namesake, and then finds nothing left. One more is for a second command at once.
+/// The most rounds of planning and restoring. A run brings a topic back, then the topic that had
+/// taken its name, and then finds nothing left. The rest is for a second command that runs at once.
 const ROUNDS_MAX: usize = 5;
 
 /// The names that a person has chosen.
@@ -26,7 +27,7 @@ const ROUNDS_MAX: usize = 5;
 pub struct Names {
     /// The topic in which the records return.
     pub records: Option<String>,
-    /// The topic to which those of a namesake move.
+    /// If another topic has taken the name: the topic to which its records move.
     pub namesake: Option<String>,
 }
 
@@ -40,14 +41,16 @@ pub struct Plan {
     /// The id of the act.
     id: String,
     names: Names,
+    /// The change that sets limits back.
     settings: Option<AlterConfigsResource>,
     acls: Vec<Acl>,
+    /// A group, and the offsets to commit for it.
     offsets: Option<(String, Vec<Position>)>,
     pub(super) topics: Vec<Restore>,
 }
 
 impl Plan {
-    /// The plan for an act. Changes nothing.
+    /// Plans how to undo the act `entry`. Changes nothing in the cluster.
     pub fn of<'a>(
         cluster: &'a mut Cluster,
         survey: &'a Survey,
@@ -57,6 +60,7 @@ impl Plan {
         Box::pin(Self::make(cluster, survey, entry, names))
     }
 
+    /// Does the work of the public constructor, which only puts this future into a box.
     async fn make(
         cluster: &mut Cluster,
         survey: &Survey,
@@ -70,9 +74,9 @@ impl Plan {
                 plan.restore(cluster, survey, lost, names).await?
             }
             (Kind::Limits(limits, lost), _) if lost.len() == 1 || name.is_none() => {
-                plan.revert(cluster, limits).await?;
+                plan.plan_settings(cluster, limits).await?;
                 for lost in lost {
-                    // The setting can be taken back all the same.
+                    // The setting can be taken back even if the records cannot return.
                     if let Err(error) = plan.restore(cluster, survey, lost, names).await {
                         plan.doubts.push(format!(
                             "the records of {} do not return: {}",
@@ -85,32 +89,37 @@ impl Plan {
             (Kind::Acls(removed), None) => {
                 let present = acls::describe(cluster, acls::any()).await?;
                 plan.acls = removed.iter().filter(|acl| !present.contains(acl)).cloned().collect();
-                plan.lines.extend(
-                    (!plan.acls.is_empty())
-                        .then(|| format!("Create {} again.", counted(plan.acls.len(), "ACL"))),
-                );
+                if !plan.acls.is_empty() {
+                    plan.lines.push(format!("Create {} again.", counted(plan.acls.len(), "ACL")));
+                }
             }
             (Kind::Offsets(_), None) if entry.is_undone => {}
-            (Kind::Offsets(lost), None) => plan.recommit(cluster, lost).await?,
+            (Kind::Offsets(lost), None) => plan.plan_offsets(cluster, lost).await?,
             _ => {
                 return Err(refusal(
                     "only an act that has hit the records of one topic takes another name",
                 ));
             }
         }
+
+        // No records were found for this change of limits, but some may exist out of sight.
         if let Kind::Limits(limits, _) = &entry.kind
             && plan.topics.is_empty()
         {
             plan.doubts.extend(survey.gaps.iter().map(|gap| format!("{gap}: it may have records")));
             if limits.resource_type == settings::TOPIC {
                 let unknown = survey.unknown_to_all(&limits.resource, entry.time).into_iter();
-                plan.doubts.extend(unknown.map(|at| {
-                    format!("no replica of {}-{at} has noted all that it has lost", limits.resource)
+                plan.doubts.extend(unknown.map(|partition| {
+                    format!(
+                        "no replica of {}-{partition} has noted all that it has lost",
+                        limits.resource
+                    )
                 }));
             }
         }
-        let mut known = BTreeSet::new();
-        plan.doubts.retain(|doubt| known.insert(doubt.clone()));
+
+        let mut distinct = BTreeSet::new();
+        plan.doubts.retain(|doubt| distinct.insert(doubt.clone()));
         Ok(plan)
     }
 
@@ -119,70 +128,86 @@ impl Plan {
         &self.acls
     }
 
-    async fn revert(&mut self, cluster: &mut Cluster, limits: &Limits) -> Result<(), ClientError> {
+    /// Plans to set each changed limit back, unless somebody has changed it again since.
+    async fn plan_settings(
+        &mut self,
+        cluster: &mut Cluster,
+        limits: &Limits,
+    ) -> Result<(), ClientError> {
         let Limits { resource_type, resource, values } = limits;
         let keys = Vec::from_iter(values.keys().map(String::as_str));
-        // The protocol's numbers for a value of the topic, of all brokers, and of one.
-        let own = match (*resource_type, resource.is_empty()) {
+        // Kafka's `ConfigSource` for a value of the topic, of all brokers, and of one broker.
+        let config_source = match (*resource_type, resource.is_empty()) {
             (settings::TOPIC, _) => 1,
             (_, true) => 3,
             (_, false) => 2,
         };
+
         let described =
             settings::describe(cluster, *resource_type, resource, Scope::Keys(&keys)).await?;
-        let mut back = Vec::new();
+
+        let mut reverted = Vec::new();
         for (key, (before, after)) in values {
             let present = described
                 .iter()
-                .find(|it| it.name == *key && it.config_source == own)
-                .and_then(|it| it.value.as_ref());
+                .find(|config| config.name == *key && config.config_source == config_source)
+                .and_then(|config| config.value.as_ref());
             if present == after.as_ref() {
                 self.lines.push(format!("Set {key} back to {}.", value(before.as_ref())));
-                self.doubts.extend(deletes_more(cluster, limits, own, key).await);
-                back.push((key, before.as_ref()));
+                self.doubts.extend(deletes_more(cluster, limits, config_source, key).await);
+                reverted.push((key, before.as_ref()));
             } else if present != before.as_ref() {
                 self.lines
                     .push(format!("Leave {key} at {}: it has changed since.", value(present)));
             }
         }
-        self.settings =
-            (!back.is_empty()).then(|| settings::change(*resource_type, resource, back));
+
+        if !reverted.is_empty() {
+            self.settings = Some(settings::change(*resource_type, resource, reverted));
+        }
         Ok(())
     }
 
-    async fn recommit(
+    /// Plans to commit the offsets that a group has lost, except those whose topic was deleted.
+    async fn plan_offsets(
         &mut self,
         cluster: &mut Cluster,
         lost: &LostOffsets,
     ) -> Result<(), ClientError> {
         let group = &lost.group;
-        let mut back = Vec::new();
+        let mut to_commit = Vec::new();
         let present = offsets::committed(cluster, group, None).await?;
-        let places = Vec::from_iter(lost.positions.iter().map(place));
-        let known = topics::refresh(cluster, &places).await?;
-        for (position, at) in lost.positions.iter().zip(&places) {
-            let topic =
-                known.iter().find(|it| it.name.as_ref() == Some(&at.topic) && it.error_code == 0);
-            let now = present.get(at).map(|it| it.offset);
-            if topic
-                .is_none_or(|it| !position.topic_id.is_zero() && it.topic_id != position.topic_id)
-            {
+        let places = Vec::from_iter(lost.positions.iter().map(topic_partition));
+        let metadata = topics::refresh(cluster, &places).await?;
+
+        for (position, place) in lost.positions.iter().zip(&places) {
+            let topic = metadata
+                .iter()
+                .find(|topic| topic.name.as_ref() == Some(&place.topic) && topic.error_code == 0);
+            let is_deleted = topic.is_none_or(|topic| {
+                !position.topic_id.is_zero() && topic.topic_id != position.topic_id
+            });
+            let current = present.get(place).map(|committed| committed.offset);
+            if is_deleted {
                 self.doubts
-                    .push(format!("the offset for {at} does not return: its topic was deleted"));
-            } else if now != Some(position.offset) {
-                let from = now.map_or_else(|| "none".to_owned(), |offset| offset.to_string());
+                    .push(format!("the offset for {place} does not return: its topic was deleted"));
+            } else if current != Some(position.offset) {
+                let from = current.map_or_else(|| "none".to_owned(), |offset| offset.to_string());
                 self.lines.push(format!(
-                    "Move group {group} in {at} from {from} to {}.",
+                    "Move group {group} in {place} from {from} to {}.",
                     position.offset
                 ));
-                let has_moved = now.is_some() && now != position.after;
-                self.doubts.extend(
-                    has_moved.then(|| format!("the group has committed {from} for {at} since")),
-                );
-                back.push(position.clone());
+                let has_moved = current.is_some() && current != position.after;
+                if has_moved {
+                    self.doubts.push(format!("the group has committed {from} for {place} since"));
+                }
+                to_commit.push(position.clone());
             }
         }
-        self.offsets = (!back.is_empty()).then(|| (group.clone(), back));
+
+        if !to_commit.is_empty() {
+            self.offsets = Some((group.clone(), to_commit));
+        }
         Ok(())
     }
 
@@ -192,13 +217,16 @@ impl Plan {
         Box::pin(self.carry_out(cluster))
     }
 
-    /// The tagged fields by which a request is known as a step of this plan, and not as another mistake.
+    /// Returns the tagged fields that mark a request as a step of this undo, so that the brokers do
+    /// not list it as another mistake.
     fn signature(&self) -> UnknownTags {
         let mut tags = UnknownTags::default();
         tags.push(tag::UNDOES, self.id.as_bytes());
         tags
     }
 
+    /// Restores the settings, the ACLs and the offsets, and then the records. Plans again after each
+    /// round of restored topics, until nothing is left to create.
     async fn carry_out(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         if let Some(change) = &self.settings {
             let mut request = settings::alter_request(vec![change.clone()]);
@@ -207,9 +235,11 @@ impl Plan {
                 .await?
                 .checked()?;
         }
+
         if !self.acls.is_empty() {
             cluster.call(&acls::create_request(self.acls.iter().cloned())).await?;
         }
+
         if let Some((group, positions)) = &self.offsets {
             commit(cluster, group, positions, self.signature()).await.map_err(
                 |error| match error.code() {
@@ -220,11 +250,13 @@ impl Plan {
                 },
             )?;
         }
-        // Until a setting is back, it may delete more.
-        let mut later = if self.settings.is_some() { self.again(cluster).await? } else { None };
-        let mut done = Vec::new();
+
+        // Until it was set back, a limit may have deleted more records than this plan knows of.
+        let mut newer_plan =
+            if self.settings.is_some() { self.replan(cluster).await? } else { None };
+        let mut extra_steps = Vec::new();
         for _ in 0..ROUNDS_MAX {
-            let plan = later.as_ref().unwrap_or(self);
+            let plan = newer_plan.as_ref().unwrap_or(self);
             for topic in &plan.topics {
                 match topic.execute(cluster).await {
                     // Another command has been faster. The next plan finishes its work.
@@ -233,23 +265,26 @@ impl Plan {
                 }
             }
             if plan.topics.iter().all(|topic| topic.request.is_none()) {
-                return Ok(done);
+                return Ok(extra_steps);
             }
-            let is_new = |line: &&String| !self.lines.contains(line) && !done.contains(*line);
-            done.extend(Vec::from_iter(plan.lines.iter().filter(is_new).cloned()));
-            later = self.again(cluster).await?;
-            if later.is_none() {
+
+            let is_new =
+                |line: &&String| !self.lines.contains(line) && !extra_steps.contains(*line);
+            extra_steps.extend(Vec::from_iter(plan.lines.iter().filter(is_new).cloned()));
+            newer_plan = self.replan(cluster).await?;
+            if newer_plan.is_none() {
                 return Err(refusal("the act has left the list, so its undo is not proved"));
             }
         }
         Err(refusal("others keep changing these topics: run the command again"))
     }
 
-    /// The plan for what is left to do; none if the act is no longer listed. Fails if it has new warnings.
-    async fn again(&self, cluster: &mut Cluster) -> Result<Option<Self>, ClientError> {
+    /// Plans what is left to do. Returns `None` if the act is no longer listed. Fails if the new
+    /// plan has a doubt that the user has not accepted.
+    async fn replan(&self, cluster: &mut Cluster) -> Result<Option<Self>, ClientError> {
         let planned = cluster.retry(async |cluster| {
             let survey = Survey::take(cluster, None).await?;
-            let Some(entry) = survey.entries().into_iter().find(|it| it.id == self.id) else {
+            let Some(entry) = survey.entries().into_iter().find(|entry| entry.id == self.id) else {
                 return Ok(None);
             };
             Self::of(cluster, &survey, &entry, &self.names).await.map(Some)
@@ -264,53 +299,67 @@ impl Plan {
     }
 }
 
-/// The warning if the earlier value of a limit is lower than the present one. `own` is the source of that value.
+/// Returns a warning if the earlier value of the limit `key` is lower than the present one, so that
+/// setting it back deletes records. `config_source` is the level at which the limit was changed.
 async fn deletes_more(
     cluster: &mut Cluster,
     limits: &Limits,
-    own: i8,
+    config_source: i8,
     key: &str,
 ) -> Option<String> {
     let (before, after) = limits.values.get(key)?;
     // Only a single broker describes the defaults of all.
-    let any = cluster.nodes().next()?.id.to_string();
-    let resource = if limits.resource.is_empty() { &any } else { &limits.resource };
+    let any_broker = cluster.nodes().next()?.id.to_string();
+    let resource = if limits.resource.is_empty() { &any_broker } else { &limits.resource };
     let described =
         settings::describe(cluster, limits.resource_type, resource, Scope::Synonyms).await.ok()?;
-    let synonyms = &described.iter().find(|it| it.name == key)?.synonyms;
-    let limit = |name: &str, text: &str| {
-        let unit_ms = match name.rsplit('.').next() {
-            Some("hours") => 3_600_000,
-            Some("minutes") => 60_000,
-            _ => 1,
-        };
-        Some(
-            u64::try_from(text.trim().parse::<i64>().ok()?)
-                .map_or(u64::MAX, |it| it.saturating_mul(unit_ms)),
-        )
-    };
+    let synonyms = &described.iter().find(|config| config.name == key)?.synonyms;
+
+    // Where the limit is not set at this level, the next lower level supplies it.
+
     let default = synonyms
         .iter()
-        .find_map(|it| limit(&it.name, it.value.as_ref().filter(|_| it.source > own)?));
+        .filter(|synonym| synonym.source > config_source)
+        .find_map(|synonym| parse_limit(&synonym.name, synonym.value.as_ref()?));
     let [before, after] =
-        [before, after].map(|text| text.as_ref().map_or(default, |text| limit(key, text)));
-    (before? < after?).then(|| {
-        format!("the earlier {key} is lower than the present one, and will delete records")
-    })
+        [before, after].map(|text| text.as_ref().map_or(default, |text| parse_limit(key, text)));
+    if before? >= after? {
+        return None;
+    }
+    Some(format!("the earlier {key} is lower than the present one, and will delete records"))
 }
 
-fn place(position: &Position) -> TopicPartition {
+/// Parses the value of the setting `name`, with hours and minutes converted to milliseconds. A
+/// negative value means no limit, and gives `u64::MAX`.
+fn parse_limit(name: &str, text: &str) -> Option<u64> {
+    let unit_ms = match name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => 1,
+    };
+    let value = text.trim().parse::<i64>().ok()?;
+    Some(u64::try_from(value).map_or(u64::MAX, |value| value.saturating_mul(unit_ms)))
+}
+
+fn topic_partition(position: &Position) -> TopicPartition {
     TopicPartition::new(&position.topic, position.partition)
 }
 
+/// Commits `positions` for `group`, with `tags` in the request.
 pub(super) async fn commit(
     cluster: &mut Cluster,
     group: &str,
-    all: &[Position],
+    positions: &[Position],
     tags: UnknownTags,
 ) -> Result<(), ClientError> {
-    let offsets = all.iter().map(|it| (place(it), (it.offset, it.leader_epoch))).collect_map();
-    let metadata = all.iter().map(|it| (place(it), it.metadata.clone())).collect_map();
+    let offsets = positions
+        .iter()
+        .map(|position| (topic_partition(position), (position.offset, position.leader_epoch)))
+        .collect_map();
+    let metadata = positions
+        .iter()
+        .map(|position| (topic_partition(position), position.metadata.clone()))
+        .collect_map();
     let committer = Committer::default();
     let once = async |cluster: &mut Cluster| {
         offsets::commit_once(cluster, group, &committer, (&offsets, &metadata), tags.clone()).await

@@ -13,10 +13,11 @@ use vltava_runtime::pause::Pause;
 
 /// The longest wait for the brokers that answer.
 const ERASED_WITHIN: Duration = Duration::from_secs(120);
-/// The protocol's operations on a list.
+/// The operations of IncrementalAlterConfigs on a setting that is a list.
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
+/// Appends `orders` to the cluster-wide list of purge orders, or subtracts them from it.
 async fn change_orders(
     cluster: &mut Cluster,
     config_operation: i8,
@@ -31,30 +32,34 @@ async fn change_orders(
     settings::alter(cluster, settings::change_by(BROKER, "", [operation])).await
 }
 
-/// The replicas that have not heard of a deletion yet.
+/// Returns a line for each replica that has not carried out a deletion yet.
+///
+/// `living` is the topic that has the name today, if any, and `starts` are the log start offsets
+/// that its replicas must reach.
 fn lagging(
     survey: &Survey,
     living: Option<&Topic>,
     starts: &BTreeMap<PartitionId, Offset>,
 ) -> Vec<String> {
-    let all = survey
-        .brokers
-        .iter()
-        .flat_map(|(broker, it)| it.starts.iter().map(move |start| (broker, start)));
-    let late = all.filter(|(_, (id, partition, start))| {
-        living.is_none_or(|living| living.id != *id)
-            || starts.get(partition).is_some_and(|least| start < least)
-    });
-    late.map(|(broker, (_, partition, _))| {
-        format!("broker {broker} has not deleted its records of partition {partition}")
-    })
-    .collect()
+    let mut lines = Vec::new();
+    for (broker, holdings) in &survey.brokers {
+        for (id, partition, start) in &holdings.starts {
+            let is_of_deleted_topic = living.is_none_or(|living| living.id != *id);
+            let is_behind = starts.get(partition).is_some_and(|least| start < least);
+            if is_of_deleted_topic || is_behind {
+                lines.push(format!(
+                    "broker {broker} has not deleted its records of partition {partition}"
+                ));
+            }
+        }
+    }
+    lines
 }
 
 impl Survey {
     /// The reason why an Iceberg table may have records of the topic that was asked for.
     pub fn in_table(&self) -> Option<String> {
-        self.brokers.values().find_map(|it| it.in_table.clone())
+        self.brokers.values().find_map(|holdings| holdings.in_table.clone())
     }
 }
 
@@ -64,11 +69,11 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
         Change::Topic(deleted) if deleted.name == topic => Some(deleted),
         _ => None,
     });
-    let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|it| it.obstacle.as_ref());
+    let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|topic| topic.obstacle.as_ref());
     let remote = kinds
         .find(|kind| kind.may_be_remote())
         .map(|kind| format!("{topic} is or was {kind}, and the object store may have its records"))
-        .or_else(|| survey.brokers.values().find_map(|it| it.in_store.clone()));
+        .or_else(|| survey.brokers.values().find_map(|holdings| holdings.in_store.clone()));
     let others = survey
         .others
         .iter()
@@ -76,28 +81,39 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
     survey.gaps.iter().cloned().chain(others).chain(remote).chain(survey.in_table()).collect()
 }
 
-/// Erases for good all that was deleted from topics of this name. Returns the reasons why that is not proved; then the
-/// order stays, and brokers obey it when they return.
+/// Erases for good everything that was deleted from topics of this name.
+///
+/// Returns the reasons why the erasure is not proved, which are empty on success. If a broker could
+/// not be asked or still has traces, the order stays, and brokers obey it when they return.
 pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, ClientError> {
     if topic.is_empty() || topic.contains(['@', ',']) {
         return Err(refusal(format!("{topic:?} is not the name of a topic")));
     }
+
+    // Each replica of the existing topic must reach the highest log start offset of its partition.
     let first = Survey::take(cluster, Some(topic)).await?;
-    let living = first.newest().topics.iter().find(|it| it.name == topic);
-    let mut starts = BTreeMap::new();
-    for (id, partition, start) in first.brokers.values().flat_map(|it| &it.starts) {
+    let living = first.newest().topics.iter().find(|living| living.name == topic);
+    let mut starts = BTreeMap::<PartitionId, Offset>::new();
+    for (id, partition, start) in first.brokers.values().flat_map(|holdings| &holdings.starts) {
         let least = starts.entry(*partition).or_insert(0);
-        *least = if living.is_some_and(|it| it.id == *id) { *start.max(least) } else { *least };
+        if living.is_some_and(|living| living.id == *id) {
+            *least = (*least).max(*start);
+        }
     }
-    let times =
-        first.brokers.values().map(|it| it.now).chain(first.held().map(|(_, it)| it.note.since));
-    let time = times.chain(first.newest().acts.values().map(|act| act.time)).max().unwrap_or(0);
+
+    // The order gets the latest time that any broker knows, so that it covers all earlier losses.
+    let clocks = first.brokers.values().map(|holdings| holdings.now);
+    let note_times = first.held().map(|(_, held)| held.note.since);
+    let act_times = first.newest().acts.values().map(|act| act.time);
+    let time = clocks.chain(note_times).chain(act_times).max().unwrap_or(0);
     let order = format!("{topic}@{time}");
     change_orders(cluster, APPEND, order.clone()).await?;
+
     let mut pause = Pause::until(ERASED_WITHIN);
     loop {
         let survey = Survey::take(cluster, Some(topic)).await?;
-        let unaware = survey.brokers.iter().filter(|(_, it)| !it.orders.contains(&order));
+        let unaware =
+            survey.brokers.iter().filter(|(_, holdings)| !holdings.orders.contains(&order));
         let mut left = Vec::from_iter(
             unaware.map(|(id, _)| format!("broker {id} has not received the order")),
         );
@@ -106,19 +122,23 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
             continue;
         }
         left.extend(beyond_reach(&survey, topic));
-        // A broker that cannot be asked needs the last order. One that cannot obey gains nothing from it.
-        let stays = |text: &str| {
-            text == order
-                && !left.is_empty()
-                && (!survey.gaps.is_empty() || !survey.traces().is_empty())
-        };
-        let is_over = |text: &&str| {
-            Order::parse(text).is_some_and(|it| it.topic == topic && it.time <= time)
-                && !stays(text)
-        };
-        let over = Vec::from_iter(
-            first.newest().orders.iter().chain([&order]).map(String::as_str).filter(is_over),
-        );
+
+        // Withdraw this order and earlier ones for the topic. But a broker that cannot be asked
+        // needs this order, whereas one that cannot obey gains nothing from it.
+        let keeps_order =
+            !left.is_empty() && (!survey.gaps.is_empty() || !survey.traces().is_empty());
+        let over: Vec<_> = first
+            .newest()
+            .orders
+            .iter()
+            .chain([&order])
+            .map(String::as_str)
+            .filter(|text| {
+                Order::parse(text)
+                    .is_some_and(|parsed| parsed.topic == topic && parsed.time <= time)
+            })
+            .filter(|text| !(keeps_order && *text == order))
+            .collect();
         if !over.is_empty() {
             change_orders(cluster, SUBTRACT, over.join(",")).await?;
         }

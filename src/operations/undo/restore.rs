@@ -27,7 +27,7 @@ use vltava_runtime::pause::Pause;
 const EPOCH_MARGIN: LeaderEpoch = 1_000;
 /// The longest wait for the records of a new topic.
 const READABLE_WITHIN: Duration = Duration::from_secs(120);
-/// The same for a topic that an earlier run has created and waited for.
+/// The longest wait for the records of a topic that an earlier run has created and waited for.
 const READABLE_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 /// The longest wait for a coordinator before the topic is created.
 const AHEAD_WITHIN: Duration = Duration::from_secs(5);
@@ -35,21 +35,26 @@ const AHEAD_WITHIN: Duration = Duration::from_secs(5);
 const INTERIMS_MAX: usize = 99;
 const STEM_BYTES_MAX: usize = 238;
 
-/// The return of one topic's records.
+/// The part of a plan that brings back the records of one topic.
 #[derive(Debug)]
 pub(super) struct Restore {
+    /// The name of the topic in which the records return.
     name: String,
-    /// The id of the topic that had them.
+    /// The id of the topic that lost the records.
     topic_id: TopicId,
-    /// None if an earlier run has created the topic.
+    /// The request that creates the topic. `None` if an earlier run has created it.
     pub(super) request: Option<CreateTopicsRequest>,
     /// The offset up to which each partition must be readable.
     ends: BTreeMap<TopicPartition, Offset>,
+    /// The offsets to give back to each group.
     groups: BTreeMap<String, Vec<Position>>,
 }
 
 impl Plan {
-    /// Adds the return of a topic's records. If an earlier run has begun that, adds the rest.
+    /// Adds the steps that bring back the records in `lost`.
+    ///
+    /// If an earlier run has created the topic, adds only what may be left: checking the records,
+    /// committing the offsets, and restoring the topic that had taken the name in between.
     pub(super) async fn restore(
         &mut self,
         cluster: &mut Cluster,
@@ -58,34 +63,40 @@ impl Plan {
         names: &Names,
     ) -> Result<(), ClientError> {
         let old = &lost.topic.name;
+
+        // An earlier restoration counts if it has the requested name, and its topic still exists.
         let mut earlier = None;
-        let is_asked = |name: &String| names.records.as_ref().is_none_or(|asked| asked == name);
-        if let Some((key, restored, source)) =
-            lost.restored.as_ref().filter(|(_, it, _)| is_asked(it))
+        if let Some((key, restored, source)) = &lost.restored
+            && names.records.as_ref().is_none_or(|asked| asked == restored)
         {
-            let found = cluster.metadata(Some(std::slice::from_ref(restored)), false).await?.topics;
-            earlier = found
-                .iter()
-                .any(|it| key.ends_with(&it.topic_id.to_string()))
-                .then_some((restored, source));
+            let topics =
+                cluster.metadata(Some(std::slice::from_ref(restored)), false).await?.topics;
+            if topics.iter().any(|topic| key.ends_with(&topic.topic_id.to_string())) {
+                earlier = Some((restored, source));
+            }
         }
-        let usual = if lost.since.is_some() { format!("{old}-restored") } else { old.clone() };
+
+        let default_name =
+            if lost.since.is_some() { format!("{old}-restored") } else { old.clone() };
         let name = earlier
             .map(|(name, _)| name)
             .or(names.records.as_ref())
             .or(lost.moves_to.as_ref())
             .cloned()
-            .unwrap_or(usual);
+            .unwrap_or(default_name);
         let groups =
             if lost.since.is_none() { survey.positions(lost, &name) } else { BTreeMap::new() };
         let topic_id = lost.topic.id;
         let mut restore =
             Restore { name: name.clone(), topic_id, request: None, ends: BTreeMap::new(), groups };
+
         match earlier {
             Some((_, source)) => {
                 // The earlier run may have ended before the partitions were readable, or their copy was lost.
-                let all = (0..).take(lost.topic.partitions);
-                restore.ends.extend(all.map(|at| (TopicPartition::new(&name, at), source.end(at))));
+                let partitions = (0..).take(lost.topic.partitions);
+                restore.ends.extend(partitions.map(|partition| {
+                    (TopicPartition::new(&name, partition), source.end(partition))
+                }));
                 self.lines.push(format!("The records of {old} have returned as {name}."));
                 self.doubts.extend(
                     survey
@@ -103,6 +114,7 @@ impl Plan {
             ));
         }
         self.topics.push(restore);
+
         let Some(id) = earlier.and_then(|(_, source)| source.namesake) else { return Ok(()) };
         for entry in survey.entries() {
             if let Kind::Topic(namesake) = entry.kind
@@ -116,6 +128,8 @@ impl Plan {
         Ok(())
     }
 
+    /// Fills in the request that creates the topic of `restore`, and adds its steps and doubts to
+    /// the plan.
     async fn create(
         &mut self,
         cluster: &mut Cluster,
@@ -124,23 +138,27 @@ impl Plan {
         names: &Names,
         restore: &mut Restore,
     ) -> Result<(), ClientError> {
-        let (Lost { topic, since, copies, .. }, name) = (lost, &restore.name);
-        let mut source = source(survey, lost)?;
-        let mut other_name = Some(name.clone()).filter(|name| *name != topic.name);
+        let Lost { topic, since, copies, .. } = lost;
+        let name = &restore.name;
+        let mut source = describe_source(survey, lost)?;
+
+        // `other_name` is a topic in which records end up under a name that they did not have.
+        let mut other_name = if *name == topic.name { None } else { Some(name.clone()) };
         if since.is_none() && other_name.is_none() {
             let (exists, interim) = namesake(cluster, name, names).await?;
             if exists {
                 self.lines.push(format!(
                     "A topic {name} exists again. Move its records to {interim}, and have its consumers join again."
                 ));
-                let is_masked = lost
-                    .is_masked()
-                    .then(|| format!("{interim} will have no masked fields, unlike {name}"));
-                self.doubts.extend(is_masked);
+                if lost.is_masked() {
+                    self.doubts
+                        .push(format!("{interim} will have no masked fields, unlike {name}"));
+                }
                 other_name = Some(interim.clone());
             }
             source.namesake_as = Some(interim);
         }
+
         let (request, warnings) = checked_request(cluster, survey, lost, name, source).await?;
         self.doubts.extend(survey.differences(lost, name).into_iter().chain(warnings));
         if let Some(other) = other_name
@@ -148,11 +166,14 @@ impl Plan {
         {
             self.doubts.push(format!("a policy may let others read {other} than {}", topic.name));
         }
+
         let best = copies
             .iter()
-            .filter_map(|(at, all)| Some((*at, &all.first()?.1.note)))
+            .filter_map(|(partition, copies)| Some((*partition, &copies.first()?.1.note)))
             .filter(|(_, note)| since.is_none() || note.start < note.end);
-        restore.ends.extend(best.map(|(at, note)| (TopicPartition::new(name, at), note.end)));
+        restore
+            .ends
+            .extend(best.map(|(partition, note)| (TopicPartition::new(name, partition), note.end)));
         let records = counted(lost.records(), "record");
         let partitions = counted(restore.ends.len(), "partition");
         self.lines.push(match since {
@@ -163,21 +184,23 @@ impl Plan {
                 topic.name
             ),
         });
+
         let outcomes = survey.transactions(lost);
         for (is_committed, verb) in [(true, "Commit"), (false, "Abort")] {
-            let count = outcomes.values().filter(|it| **it == Some(is_committed)).count();
-            let line = format!(
-                "{verb} {} in {name}, as in all other topics.",
-                counted(count, "open transaction")
-            );
-            self.lines.extend((count > 0).then_some(line));
+            let count = outcomes.values().filter(|outcome| **outcome == Some(is_committed)).count();
+            if count > 0 {
+                let transactions = counted(count, "open transaction");
+                self.lines
+                    .push(format!("{verb} {transactions} in {name}, as in all other topics."));
+            }
         }
         restore.request = Some(request);
         Ok(())
     }
 }
 
-/// Whether a topic `name` exists, and the name under which its records would go on.
+/// Returns whether a topic `name` exists, and the name to which its records would move: the one that
+/// the user has chosen, or else the first free `NAME-interim`, `NAME-interim-2` and so on.
 async fn namesake(
     cluster: &mut Cluster,
     name: &str,
@@ -187,34 +210,41 @@ async fn namesake(
     let usual = format!("{stem}-interim");
     let mut asked = vec![name.to_owned(), usual.clone()];
     asked.extend((2..=INTERIMS_MAX).map(|number| format!("{usual}-{number}")));
-    let found = cluster.metadata(Some(&asked), false).await?.topics;
-    let exists =
-        |name: &String| found.iter().any(|it| it.name.as_ref() == Some(name) && it.error_code == 0);
+    let topics = cluster.metadata(Some(&asked), false).await?.topics;
+    let exists = |name: &String| {
+        topics.iter().any(|topic| topic.name.as_ref() == Some(name) && topic.error_code == 0)
+    };
     let free = asked[1..].iter().find(|name| !exists(name));
     Ok((exists(&asked[0]), names.namesake.as_ref().or(free).cloned().unwrap_or(usual)))
 }
 
-/// The description of the best copies for the brokers.
-fn source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
+/// Describes the best copies of the lost records, for the brokers that will create the new topic
+/// from them. Fails if there is no copy, or if one of the best copies is not synced yet.
+fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
     let Lost { topic, since, copies, .. } = lost;
-    if (copies.is_empty() || (since.is_some() && lost.records() == 0)) && topic.obstacle.is_none() {
-        let none = format!("no broker that answers has a copy of {}", topic.name);
+    let has_no_copy = copies.is_empty() || (since.is_some() && lost.records() == 0);
+    if has_no_copy && topic.obstacle.is_none() {
+        let summary = format!("no broker that answers has a copy of {}", topic.name);
         let gaps = survey.gaps.iter().cloned().chain(survey.unreadable());
-        return Err(refusal(gaps.fold(none, |text, gap| text + "; " + &gap)));
+        return Err(refusal(gaps.fold(summary, |text, gap| text + "; " + &gap)));
     }
-    for (partition, all) in copies {
-        if let Some((broker, _)) = all.first().filter(|(_, best)| best.epoch.is_none()) {
+    for (partition, partition_copies) in copies {
+        if let Some((broker, _)) = partition_copies.first().filter(|(_, best)| best.epoch.is_none())
+        {
             let text =
                 format!("broker {broker} has not synced its copy of partition {partition} yet");
             return Err(ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, text)));
         }
     }
+
     let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
-    let end = |at| {
-        let best = copies.get(&at).and_then(|all| all.first()).map(|(_, best)| &best.note);
+    let end = |partition| {
+        let best =
+            copies.get(&partition).and_then(|copies| copies.first()).map(|(_, best)| &best.note);
         best.filter(|note| since.is_none() || note.start < note.end).map_or(0, |note| note.end)
     };
-    let committed = survey.transactions(lost).into_iter().filter(|(_, it)| *it == Some(true));
+    let committed =
+        survey.transactions(lost).into_iter().filter(|(_, outcome)| *outcome == Some(true));
     let mut source = Source {
         topic: topic.name.clone(),
         topic_id: topic.id,
@@ -225,14 +255,18 @@ fn source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
         times_restored: Some(lost.times_restored),
         ..Source::default()
     };
+
     if encode(&source).len() > Source::BYTES_MAX - 2 * STEM_BYTES_MAX {
         // With thousands of long partitions, there is only room to say which have records.
-        source.ends.iter_mut().for_each(|end| *end = end.signum());
+        for end in &mut source.ends {
+            *end = end.signum();
+        }
     }
     Ok(source)
 }
 
-/// The request that creates the topic `name` from kept records, if the controller would accept it, and its warnings.
+/// Builds the request that creates the topic `name` from kept records, and has the controller
+/// validate it. Returns the request and the controller's warnings.
 async fn checked_request(
     cluster: &mut Cluster,
     survey: &Survey,
@@ -247,6 +281,9 @@ async fn checked_request(
         new.assignments.clone_from(&assignments);
         CreateTopicsRequest { validate_only, ..topics::create_request(vec![new], TIMEOUT_MS) }
     };
+
+    // The controller sends its warnings as POLICY_VIOLATION. Asking again without them shows
+    // whether it has a real objection too.
     let mut checked =
         cluster.call(&request(&Source { asks_warnings: true, ..source.clone() }, true)).await;
     let mut warnings = Vec::new();
@@ -256,6 +293,7 @@ async fn checked_request(
         warnings.extend(reason(error).lines().map(str::to_owned));
         checked = cluster.call(&request(&source, true)).await;
     }
+
     checked.map_err(|error| match error.code() {
         Some(ErrorCode::TopicAlreadyExists) if source.namesake_as.is_none() => {
             refusal(format!("a topic {name} exists, and is not overwritten: choose another name"))
@@ -277,7 +315,10 @@ async fn checked_request(
     Ok((request(&source, false), warnings))
 }
 
-/// The replicas of each partition: one with the best copy, those that had the partition, and then any.
+/// Assigns the replicas of each partition of the new topic.
+///
+/// The first replica is a broker with the best copy, and among equals the one that leads the fewest
+/// partitions so far. Then come the brokers that had the partition, and then the least used ones.
 fn assign(
     lost: &Lost,
     registered: &[NodeId],
@@ -285,9 +326,11 @@ fn assign(
 ) -> Vec<(PartitionId, Vec<NodeId>)> {
     let mut led = BTreeMap::<NodeId, usize>::new();
     let mut used = BTreeMap::<NodeId, usize>::new();
-    let each = (0..).take(lost.topic.partitions).map(|partition| {
+    let count = |counts: &BTreeMap<_, _>, id: &NodeId| counts.get(id).copied().unwrap_or(0);
+
+    let mut assignments = Vec::new();
+    for partition in (0..).take(lost.topic.partitions) {
         let copies = lost.copies.get(&partition).map_or(&[][..], Vec::as_slice);
-        let count = |counts: &BTreeMap<_, _>, id: &NodeId| counts.get(id).copied().unwrap_or(0);
         // A broker that has only a note left may have been drained.
         let copies =
             copies.iter().filter(|(_, held)| lost.since.is_none() || !held.replicas.is_empty());
@@ -299,6 +342,7 @@ fn assign(
         let mut others = registered.to_vec();
         others.sort_by_key(|id| (!answering.contains(id), count(&used, id)));
         let had = copies.flat_map(|(id, held)| [id].into_iter().chain(&held.replicas));
+
         let mut replicas = Vec::new();
         for id in first.into_iter().chain(had).chain(&others) {
             if replicas.len() < lost.topic.factor && !replicas.contains(id) {
@@ -306,16 +350,21 @@ fn assign(
                 *used.entry(*id).or_default() += 1;
             }
         }
-        first.into_iter().for_each(|id| *led.entry(*id).or_default() += 1);
-        (partition, replicas)
-    });
-    each.collect()
+        if let Some(id) = first {
+            *led.entry(*id).or_default() += 1;
+        }
+        assignments.push((partition, replicas));
+    }
+    assignments
 }
 
 impl Restore {
+    /// Creates the topic unless it exists, waits until its records are readable, and gives the
+    /// groups their offsets back.
     pub(super) async fn execute(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if let Some(request) = &self.request {
-            // A coordinator of Kafka refuses the offsets now, and gets them afterwards.
+            // Send the offsets ahead, so that the coordinator commits them at the moment when the
+            // topic returns. Errors are ignored: a Kafka coordinator refuses them, and gets them below.
             for (group, positions) in &self.groups {
                 drop(
                     timeout(AHEAD_WITHIN, commit(cluster, group, positions, self.tags(true))).await,
@@ -323,15 +372,13 @@ impl Restore {
             }
             cluster.call(request).await?;
         }
+
         self.until_readable(cluster).await?;
         let mut refused = Vec::new();
         for (group, positions) in &self.groups {
-            refused.extend(
-                commit(cluster, group, positions, self.tags(false))
-                    .await
-                    .err()
-                    .map(|error| format!("{group}: {}", reason(&error))),
-            );
+            if let Err(error) = commit(cluster, group, positions, self.tags(false)).await {
+                refused.push(format!("{group}: {}", reason(&error)));
+            }
         }
         if refused.is_empty() {
             Ok(())
@@ -344,14 +391,17 @@ impl Restore {
         }
     }
 
+    /// Returns the tagged fields that let a coordinator accept offsets for a group with members.
+    /// `is_ahead` says that the topic does not exist yet.
     fn tags(&self, is_ahead: bool) -> UnknownTags {
         let mut tags = UnknownTags::default();
         tags.push(tag::UNDO, encode(&Restoring { topic_id: self.topic_id, is_ahead }).as_bytes());
         tags
     }
 
+    /// Waits until the end offset of each partition has reached that of its kept records.
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let times = self.ends.keys().map(|at| (at.clone(), LATEST)).collect_map();
+        let times = self.ends.keys().map(|place| (place.clone(), LATEST)).collect_map();
         let mut pause = Pause::until(if self.request.is_some() {
             READABLE_WITHIN
         } else {
@@ -359,15 +409,17 @@ impl Restore {
         });
         loop {
             topics::refresh(cluster, self.ends.keys()).await?;
-            let found = list_offsets(cluster, &times, 0).await.unwrap_or_default();
-            let has =
-                |at, end| found.get(at).is_some_and(|it| it.as_ref().is_ok_and(|it| it >= end));
-            let Some((at, end)) = self.ends.iter().find(|(at, end)| !has(*at, *end)) else {
+            let latest = list_offsets(cluster, &times, 0).await.unwrap_or_default();
+            let has_reached =
+                |place, end| matches!(latest.get(place), Some(Ok(offset)) if offset >= end);
+            let Some((place, end)) =
+                self.ends.iter().find(|(place, end)| !has_reached(*place, *end))
+            else {
                 return Ok(());
             };
             if !pause.again().await {
                 return Err(refusal(format!(
-                    "{at} is not readable up to offset {end} yet: `vltava why isr` may tell why. If its \
+                    "{place} is not readable up to offset {end} yet: `vltava why isr` may tell why. If its \
                      first replica has lost the records, restore another copy under another name"
                 )));
             }

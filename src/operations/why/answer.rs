@@ -14,9 +14,9 @@ const NAMED_MAX: usize = 50;
 /// The answer to a question. Without causes nothing is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// What is the case.
+    /// The first line of the answer, which describes the current state.
     pub state: String,
-    /// What is wrong.
+    /// The things that are wrong.
     pub causes: Vec<Cause>,
     /// Events that concern the question, the oldest first.
     pub history: Vec<String>,
@@ -45,17 +45,19 @@ impl Cause {
         self
     }
 
-    /// Adds a line. Lines of the form `PARTITIONS: FACT` with the same fact become one.
+    /// Adds a line of evidence. Lines of the form `PARTITIONS: FACT` with the same fact are merged.
     fn add_evidence(&mut self, line: String) {
-        let Some((place, fact)) = about_partitions(&line) else { return self.evidence.push(line) };
-        let joined = self.evidence.iter().enumerate().find_map(|(at, known)| {
-            let (places, _) = about_partitions(known).filter(|(_, known)| *known == fact)?;
-            Some((at, format!("{places}, {place}: {fact}")))
-        });
-        match joined {
-            Some((at, joined)) => self.evidence[at] = joined,
-            None => self.evidence.push(line),
+        if let Some((place, fact)) = split_partitions(&line) {
+            for existing in &mut self.evidence {
+                if let Some((places, existing_fact)) = split_partitions(existing)
+                    && existing_fact == fact
+                {
+                    *existing = format!("{places}, {place}: {fact}");
+                    return;
+                }
+            }
         }
+        self.evidence.push(line);
     }
 
     /// Adds a step.
@@ -65,8 +67,9 @@ impl Cause {
     }
 }
 
-/// The partitions and the fact of a line of evidence about partitions, unless it names [`NAMED_MAX`] of them already.
-fn about_partitions(line: &str) -> Option<(&str, &str)> {
+/// Splits a line of the form `PARTITIONS: FACT`. Returns `None` for other lines, and for a line that
+/// already names [`NAMED_MAX`] partitions.
+fn split_partitions(line: &str) -> Option<(&str, &str)> {
     let (places, fact) = line.split_once(": ")?;
     let (_, number) = places.rsplit_once('-')?;
     let has_room = places.matches(", ").count() + 1 < NAMED_MAX;
@@ -81,23 +84,26 @@ impl Answer {
 
     /// Adds a cause to the answer. The evidence of equal causes is merged.
     pub fn because(mut self, cause: Cause) -> Self {
-        match self.causes.iter_mut().find(|known| known.what == cause.what) {
-            Some(known) => {
-                cause.evidence.into_iter().for_each(|line| known.add_evidence(line));
+        match self.causes.iter_mut().find(|existing| existing.what == cause.what) {
+            Some(existing) => {
+                for line in cause.evidence {
+                    existing.add_evidence(line);
+                }
                 let new: Vec<_> =
-                    cause.next.into_iter().filter(|step| !known.next.contains(step)).collect();
-                known.next.extend(new);
+                    cause.next.into_iter().filter(|step| !existing.next.contains(step)).collect();
+                existing.next.extend(new);
             }
             None => self.causes.push(cause),
         }
         self
     }
 
-    /// The answer as text. Writing to a string cannot fail.
+    /// Formats the answer for a person: the state, each cause, and the history.
     pub fn text(&self) -> String {
         // Only the healer's state has further lines, which are indented.
         let lines = self.state.split("\n  ").map(|line| OnOneLine(line).to_string());
         let mut text = format!("{}\n", Vec::from_iter(lines).join("\n  "));
+
         for cause in &self.causes {
             let _ = writeln!(text, "\ncause: {}", OnOneLine(&cause.what));
             for line in cause.evidence.iter().take(EVIDENCE_MAX) {
@@ -114,6 +120,7 @@ impl Answer {
         if self.causes.is_empty() {
             text.push_str("nothing is wrong\n");
         }
+
         if !self.history.is_empty() {
             text.push_str("\nhistory:\n");
         }

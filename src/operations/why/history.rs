@@ -12,14 +12,15 @@ const WINDOW_MS: Millis = 24 * 3_600_000;
 /// The most events of one kind in an answer, so that rebalances do not displace a changed setting.
 const OF_A_KIND_MAX: usize = 3;
 
-/// The last day's events that match one of the questions and are wanted, the oldest first.
+/// Returns the last day's events that match one of `questions` and pass `is_wanted`, oldest first.
+/// Gaps in the history are always included. If a request fails, returns what was read so far.
 pub async fn recall(
     cluster: &mut Cluster,
     questions: Vec<Question>,
     is_wanted: impl Fn(&Event) -> bool,
 ) -> Vec<Event> {
     let since = Clock::System.now() - WINDOW_MS;
-    let mut found = Vec::new();
+    let mut events = Vec::new();
     for question in questions {
         let is_of_topic = question.topic.is_some();
         let Ok(answer) = events::read(cluster, &Question { since, ..question }).await else {
@@ -27,27 +28,30 @@ pub async fn recall(
         };
         // An event that had no room for all of its topics may not concern this one.
         let is_sure = |event: &Event| !is_of_topic || !event.topics.is_empty();
-        let counts =
+        let is_relevant =
             |event: &Event| event.kind == Kind::Gap || (is_sure(event) && is_wanted(event));
-        found.extend(answer.events.into_iter().filter(counts));
+        events.extend(answer.events.into_iter().filter(is_relevant));
     }
-    found.sort_by_key(|event| (event.time, event.run, event.number));
-    found.dedup_by_key(|event| (event.run, event.number));
-    found
+
+    events.sort_by_key(|event| (event.time, event.run, event.number));
+    events.dedup_by_key(|event| (event.run, event.number));
+    events
 }
 
 impl Answer {
-    /// Adds the latest few events of each kind. They are no causes: what they tell may be over.
+    /// Adds the latest few events of each kind as history. They do not count as causes, because
+    /// what they report may be over.
     pub fn after(mut self, events: &[Event]) -> Self {
         let mut latest = Vec::<&Event>::new();
         for event in events.iter().rev() {
-            if latest.iter().filter(|it| it.kind == event.kind).count() < OF_A_KIND_MAX {
+            if latest.iter().filter(|taken| taken.kind == event.kind).count() < OF_A_KIND_MAX {
                 latest.push(event);
             }
         }
         let now = Clock::System.now();
-        self.history
-            .extend(latest.iter().rev().map(|it| format!("{} ago: {it}", span(now - it.time))));
+        self.history.extend(
+            latest.iter().rev().map(|event| format!("{} ago: {event}", span(now - event.time))),
+        );
         self
     }
 }

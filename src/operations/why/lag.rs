@@ -1,4 +1,4 @@
-//! Why is a group behind? Pure.
+//! Explains why a consumer group is behind, from the offsets that `watch` has sampled. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use vltava_protocol::text::counted;
 use vltava_protocol::text::{quoted, span};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
-/// The watch that confirms an old lag. It is longer than the commit interval of Kafka Streams.
+/// How long a watch must last to confirm an old lag. It is longer than the commit interval of Kafka
+/// Streams.
 const CONFIRMATION_MS: Millis = 35_000;
 
 /// A group, and what a watch has seen of its partitions.
@@ -31,10 +32,14 @@ impl Facts {
         self.partitions.values().any(|reading| reading.commits().next().is_some())
     }
 
-    /// Who reads a partition. Consumers that assign their partitions themselves commit, but are no members.
+    /// Names the consumer that reads a partition, if there is one. Consumers that assign their
+    /// partitions themselves are not members, and show only by their commits.
     fn reader<'a>(&self, reading: &'a Reading) -> Option<&'a str> {
-        let has_one = self.is_rebalancing || reading.commits().next().is_some();
-        reading.owner.as_deref().or(has_one.then_some("a consumer"))
+        if let Some(owner) = &reading.owner {
+            return Some(owner);
+        }
+        let has_consumer = self.is_rebalancing || reading.commits().next().is_some();
+        if has_consumer { Some("a consumer") } else { None }
     }
 }
 
@@ -63,11 +68,12 @@ pub(super) fn explain(facts: &Facts) -> Answer {
                 .next("raise retention.ms or retention.bytes to keep records longer"),
         );
     }
+
     let mut behind: Vec<_> =
         facts.partitions.iter().filter(|(_, reading)| reading.lag() > 0).collect();
     behind.sort_by_key(|(place, reading)| (-reading.lag(), *place));
     for (place, reading) in &behind {
-        let Some(cause) = cause(facts, place, reading) else { continue };
+        let Some(cause) = find_cause(facts, place, reading) else { continue };
         let last = reading.last();
         let commit = match last.committed {
             Some(offset) => {
@@ -77,25 +83,25 @@ pub(super) fn explain(facts: &Facts) -> Answer {
         };
         let seen = format!("{place}: {commit}, end {} ({:+})", last.end, reading.written());
         answer = answer.because(cause.seen(seen));
-        answer = facts
-            .transactions
-            .get(place)
-            .into_iter()
-            .flatten()
-            .cloned()
-            .fold(answer, Answer::because);
+        for transaction_cause in facts.transactions.get(place).into_iter().flatten() {
+            answer = answer.because(transaction_cause.clone());
+        }
         if last.committed.is_none() {
             answer = answer
                 .because(without_commit().seen(format!("{place}: {} to read", reading.lag())));
         }
     }
-    let silent = Vec::from_iter(facts.partitions.iter().filter(|(_, it)| it.samples.is_empty()));
+
+    let silent =
+        Vec::from_iter(facts.partitions.iter().filter(|(_, reading)| reading.samples.is_empty()));
     for (place, _) in &silent {
         let cause = Cause::new("the lag in these partitions is unknown");
         let next = format!("vltava why leader {}", silent[0].0);
         answer = answer
             .because(cause.seen(format!("{place}: no leader has told its offsets")).next(next));
     }
+
+    // There is a lag but no cause, so say why the lag is harmless.
     if answer.causes.is_empty() && !behind.is_empty() {
         answer.state += &if behind.iter().any(|(_, reading)| reading.is_at_transaction()) {
             "; it waits for a transaction that has only just begun".to_owned()
@@ -113,25 +119,27 @@ fn without_commit() -> Cause {
         .next("a consumer that starts there begins as its auto.offset.reset says: with latest it skips them")
 }
 
-/// The first line of the answer.
+/// Returns the first line of the answer, which sums up the lag of all partitions.
 fn state(facts: &Facts) -> String {
     let group = &facts.group;
     let readings = facts.partitions.values();
     let silent = readings.clone().filter(|reading| reading.samples.is_empty()).count();
-    let all = counted(facts.partitions.len() - silent, "partition");
+    let partitions = counted(facts.partitions.len() - silent, "partition");
     let lag: Offset = readings.clone().map(Reading::lag).sum();
     let deleted: Offset = readings.clone().map(Reading::deleted).sum();
     let behind = readings.filter(|reading| reading.lag() > 0).count();
+
     let mut state = match lag {
         0 if facts.partitions.is_empty() => {
             format!("group {group} has committed no offsets and reads no partition")
         }
         0 if deleted == 0 && silent == 0 => {
-            format!("group {group} has read everything in {all}")
+            format!("group {group} has read everything in {partitions}")
         }
-        0 => format!("group {group} has nothing to read in {all}"),
-        _ => format!("group {group} has {lag} records to read, in {behind} of {all}"),
+        0 => format!("group {group} has nothing to read in {partitions}"),
+        _ => format!("group {group} has {lag} records to read, in {behind} of {partitions}"),
     };
+
     if deleted > 0 {
         state += &format!("; {deleted} unread records were deleted");
     }
@@ -141,37 +149,54 @@ fn state(facts: &Facts) -> String {
     state
 }
 
-/// None if nothing is wrong in this partition.
-fn cause(facts: &Facts, place: &TopicPartition, reading: &Reading) -> Option<Cause> {
+/// Finds why the group is behind in the partition `place`. Returns `None` if the lag is normal.
+fn find_cause(facts: &Facts, place: &TopicPartition, reading: &Reading) -> Option<Cause> {
     let Some(reader) = facts.reader(reading) else { return Some(unread(facts)) };
     let is_overdue = reading.is_overdue(facts.patience_ms);
     if reading.is_at_transaction() {
         let is_held = facts.transactions.get(place).map_or(is_overdue, |causes| !causes.is_empty());
+        if !is_held {
+            return None;
+        }
         let cause = Cause::new("a transaction hides the newest records from read_committed");
-        return is_held.then(|| cause.next(format!("vltava why lso {place}")));
+        return Some(cause.next(format!("vltava why lso {place}")));
     }
+
     if reading.keeps_up() {
         return None;
     }
-    match reading.pace() {
-        Some(Pace { read, written, over_ms }) if read > written => is_overdue.then(|| {
-            let rest = span(reading.lag().saturating_mul(over_ms) / (read - written));
-            Cause::new(format!("{reader} catches up")).seen(format!("{place}: about {rest} to go")).next("wait")
-        }),
-        // A sample sees a commit up to a second late, so a small difference proves nothing.
-        Some(Pace { read, written, .. }) => (is_overdue || read < written - written / 4).then(|| {
-            let is_crowded = facts.partitions.keys().filter(|it| it.topic == place.topic).nth(facts.members).is_some();
-            Cause::new(format!("{reader} reads no faster than producers write")).next(if is_crowded {
-"start more members: there are more partitions than members"
-} else {
-"make the work on each record faster; more partitions would allow more members, but change \
-                          the partition of each key"
-})
-        }),
-        None => is_overdue.then(|| overdue(facts, reader, reading)),
+    let Some(Pace { read, written, over_ms }) = reading.pace() else {
+        return if is_overdue { Some(overdue(facts, reader, reading)) } else { None };
+    };
+
+    if read > written {
+        if !is_overdue {
+            return None;
+        }
+        let rest = span(reading.lag().saturating_mul(over_ms) / (read - written));
+        return Some(
+            Cause::new(format!("{reader} catches up"))
+                .seen(format!("{place}: about {rest} to go"))
+                .next("wait"),
+        );
     }
+
+    // A sample sees a commit up to a second late, so a small difference proves nothing.
+    if !is_overdue && read >= written - written / 4 {
+        return None;
+    }
+    let partition_count =
+        facts.partitions.keys().filter(|other| other.topic == place.topic).count();
+    let advice = if partition_count > facts.members {
+        "start more members: there are more partitions than members"
+    } else {
+        "make the work on each record faster; more partitions would allow more members, but change \
+         the partition of each key"
+    };
+    Some(Cause::new(format!("{reader} reads no faster than producers write")).next(advice))
 }
 
+/// The cause for partitions that no consumer reads.
 fn unread(facts: &Facts) -> Cause {
     match facts.members {
         0 => Cause::new("the group has no members")
@@ -183,7 +208,8 @@ fn unread(facts: &Facts) -> Cause {
     }
 }
 
-/// An old lag without a known rate. Only the application can tell whether a record may be skipped.
+/// The cause for an old lag when the rate of reading is unknown. It never advises skipping records,
+/// because only the application can tell whether a record may be skipped.
 fn overdue(facts: &Facts, reader: &str, reading: &Reading) -> Cause {
     let group = quoted(&facts.group);
     let over_ms = reading.last().at_ms;
@@ -193,6 +219,7 @@ fn overdue(facts: &Facts, reader: &str, reading: &Reading) -> Cause {
     if reading.last().committed.is_none() && reading.written() == 0 {
         return without_commit();
     }
+
     let what = match reading.read() {
         0 if over_ms >= CONFIRMATION_MS => {
             format!("{reader} has committed nothing for {}", span(over_ms))

@@ -1,10 +1,11 @@
-//! Why do read_committed consumers not see the newest records? Pure.
+//! Explains why `read_committed` consumers do not see the newest records: which transaction holds
+//! back the last stable offset (LSO). Pure.
 
 use super::answer::{Answer, Cause};
 use vltava_protocol::text::{quoted, span};
 use vltava_protocol::types::{Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition};
 
-/// How long a transaction may be open without a remark: the default of `transaction.timeout.ms`.
+/// How long a transaction may be open before it is reported: the default of `transaction.timeout.ms`.
 pub const TRANSACTION_USUAL_MS: Millis = 60_000;
 
 /// A partition, and the transaction that holds its last stable offset.
@@ -19,7 +20,7 @@ pub(super) struct Facts {
     pub(super) has_moved: bool,
     /// Whether the coordinators would list any transaction to this user.
     pub(super) sees_all: bool,
-    /// How long a transaction may be open without a remark.
+    /// How long a transaction may be open before it is reported.
     pub(super) usual_ms: Millis,
     pub(super) now: Millis,
 }
@@ -35,7 +36,7 @@ pub(super) struct Open {
     pub(super) known: Option<Known>,
 }
 
-/// The transaction of a transactional id.
+/// What a coordinator knows about the transaction of a transactional id.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) id: String,
@@ -49,7 +50,8 @@ pub(super) struct Known {
 }
 
 impl Known {
-    fn will_end_it(&self) -> bool {
+    /// Whether the coordinator will end the transaction in this partition by itself.
+    fn will_be_ended(&self) -> bool {
         self.has_partition || self.state.starts_with("Prepare")
     }
 }
@@ -60,6 +62,7 @@ pub(super) fn explain(facts: &Facts) -> Answer {
     if stable >= end {
         return Answer::new(format!("the last stable offset of {place} is its end, {end}"));
     }
+
     let held = end - stable;
     let answer = Answer::new(format!(
         "the last stable offset of {place} is {stable}; read_committed hides the {held} records up to {end}"
@@ -69,6 +72,7 @@ pub(super) fn explain(facts: &Facts) -> Answer {
             "the last stable offset of {place} was {stable}, and has moved on since"
         ));
     }
+
     let Some(open) = &facts.open else {
         return answer.because(
             Cause::new("a transaction has just ended, or its end is not replicated yet")
@@ -76,8 +80,10 @@ pub(super) fn explain(facts: &Facts) -> Answer {
                 .next(format!("ask again; if it stays so: vltava why isr {place}")),
         );
     };
+
+    // A young transaction that its coordinator looks after is normal.
     if let Some(known @ Known { since: Some(since), .. }) = &open.known
-        && known.will_end_it()
+        && known.will_be_ended()
         && now - since < facts.usual_ms.min(known.timeout_ms)
     {
         let age = span(now - since);
@@ -86,44 +92,55 @@ pub(super) fn explain(facts: &Facts) -> Answer {
             answer.state, known.id
         ));
     }
+
     let producer = open.producer_id;
     let start = open.start;
     let quiet = span(now.saturating_sub(open.last_write));
     let seen = format!("producer {producer} began at offset {start}, and last wrote {quiet} ago");
-    answer.because(cause(facts, open).seen(seen))
+    answer.because(find_cause(facts, open).seen(seen))
 }
 
-fn cause(facts: &Facts, open: &Open) -> Cause {
+/// The cause for a transaction that is open in the partition, but that no coordinator is known to
+/// end. Advises an abort only if it is certain that the transaction hangs.
+fn orphan_cause(facts: &Facts, open: &Open) -> Cause {
     let place = &facts.place;
-    let known = open.known.as_ref();
-    let Some(known) = known.filter(|known| known.will_end_it()) else {
-        let why = match known {
-            Some(known) => format!(
-                "the coordinator's transaction of '{}' ({}) does not include {place}",
-                known.id, known.state
-            ),
-            None => "no coordinator lists a transaction of this producer".to_owned(),
-        };
-        if known.is_none() && !facts.sees_all {
-            return Cause::new("a transaction is open, and its state is unknown").seen(why).next(
-                "ask as a user who may describe all transactional ids, while all coordinators run",
-            );
-        }
-        let left_ms =
-            open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS).saturating_sub(facts.now);
-        if known.is_none() && left_ms > 0 {
-            // Do not advise an abort yet: if the coordinator still commits the transaction, only this partition would
-            // lose its records.
-            return Cause::new("a transaction is open, and its coordinator is not found")
-                .seen(why)
-                .next("ask again: the coordinator may have just moved, or hide the transaction from this user")
-                .next(format!("if it is still so in {}, the transaction hangs", span(left_ms)));
-        }
-        return Cause::new("a transaction hangs: nobody will end it").seen(why).next(format!(
-            "vltava transactions abort --topic {} --partition {} --start-offset {}",
-            place.topic, place.partition, open.start
-        ));
+    let why = match &open.known {
+        Some(known) => format!(
+            "the coordinator's transaction of '{}' ({}) does not include {place}",
+            known.id, known.state
+        ),
+        None => "no coordinator lists a transaction of this producer".to_owned(),
     };
+
+    if open.known.is_none() && !facts.sees_all {
+        return Cause::new("a transaction is open, and its state is unknown").seen(why).next(
+            "ask as a user who may describe all transactional ids, while all coordinators run",
+        );
+    }
+
+    let left_ms =
+        open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS).saturating_sub(facts.now);
+    if open.known.is_none() && left_ms > 0 {
+        // Do not advise an abort yet: if the coordinator still commits the transaction, only this
+        // partition would lose its records.
+        return Cause::new("a transaction is open, and its coordinator is not found")
+            .seen(why)
+            .next("ask again: the coordinator may have just moved, or hide the transaction from this user")
+            .next(format!("if it is still so in {}, the transaction hangs", span(left_ms)));
+    }
+
+    Cause::new("a transaction hangs: nobody will end it").seen(why).next(format!(
+        "vltava transactions abort --topic {} --partition {} --start-offset {}",
+        place.topic, place.partition, open.start
+    ))
+}
+
+/// Says why the transaction `open` has not ended, and what to do about it.
+fn find_cause(facts: &Facts, open: &Open) -> Cause {
+    let Some(known) = open.known.as_ref().filter(|known| known.will_be_ended()) else {
+        return orphan_cause(facts, open);
+    };
+
     let Known { id, coordinator, state, timeout_ms, .. } = known;
     let age = known.since.map(|since| facts.now - since);
     let seen = format!(
@@ -137,8 +154,9 @@ fn cause(facts: &Facts, open: &Open) -> Cause {
         .seen(seen)
         .next("look for partitions without a leader: vltava cluster status");
     }
+
     let cause = Cause::new(format!("the transaction of '{id}' is open")).seen(seen);
-    let end_it = format!(
+    let terminate_step = format!(
         "only if its producer is gone, discard its records now: vltava transactions forceTerminateTransaction \
          --transactionalId {}",
         quoted(id)
@@ -147,12 +165,12 @@ fn cause(facts: &Facts, open: &Open) -> Cause {
         Some(left) if left > 0 => {
             let cause = cause.next(format!("wait: it is aborted in {} at the latest", span(left)));
             let still_writes = facts.now.saturating_sub(open.last_write) < facts.usual_ms;
-            if still_writes { cause } else { cause.next(end_it) }
+            if still_writes { cause } else { cause.next(terminate_step) }
         }
         _ => cause
             .seen(format!("its time-out of {} is over", span(*timeout_ms)))
             .next(format!("look at the log of broker {coordinator}, which should have aborted it"))
-            .next(end_it),
+            .next(terminate_step),
     }
 }
 

@@ -3,7 +3,8 @@
 //! `watch` and `transactions` collect the facts; `progress`, `lag` and `lso` decide, and are pure. `history` adds the
 //! cluster's events to any answer.
 //!
-//! What a healthy, busy cluster also shows is no cause. A step that gives up records names its condition and its price.
+//! A symptom that a healthy, busy cluster also shows is not reported as a cause. Advice that would
+//! lose records says when to follow it, and what is lost.
 
 mod answer;
 mod history;

@@ -10,7 +10,8 @@ use vltava_protocol::types::{Millis, Offset};
 /// How long a record may wait for its commit. Consumers commit every 5 s by default, Kafka Streams every 30 s, and
 /// Kafka Connect every 60 s.
 pub const PATIENCE: Duration = Duration::from_secs(65);
-/// A commit may leave out the records of this time, which the consumer still works on.
+/// A commit may leave out the records of this last stretch of time, because the consumer is still
+/// processing them.
 const IN_WORK_MS: Millis = 5_000;
 
 /// The offsets of a partition at one time.
@@ -28,7 +29,7 @@ pub(super) struct Sample {
 pub(super) struct Reading {
     /// The member that reads the partition, as `client at host`.
     pub(super) owner: Option<String>,
-    /// The oldest first.
+    /// The samples, oldest first.
     pub(super) samples: Vec<Sample>,
     /// The first offset of the partition.
     pub(super) start: Offset,
@@ -55,6 +56,7 @@ impl Reading {
         self.samples.last().copied().unwrap_or_default()
     }
 
+    /// The first offset that a consumer could still read at the time of `sample`.
     fn position_at(&self, sample: Sample) -> Offset {
         let offset = sample.committed.unwrap_or(0).max(self.start);
         if self.void.contains(&offset) { self.void.end } else { offset }
@@ -75,10 +77,12 @@ impl Reading {
         self.last().committed.map_or(0, |committed| (self.start - committed).max(0))
     }
 
+    /// By how many offsets the group has advanced during the watch.
     pub(super) fn read(&self) -> Offset {
         self.position() - self.position_at(self.first())
     }
 
+    /// By how many offsets the log has grown during the watch.
     pub(super) fn written(&self) -> Offset {
         self.last().end - self.first().end
     }
@@ -97,8 +101,8 @@ impl Reading {
     /// Whether the group's latest commit had all but the newest records.
     pub(super) fn keeps_up(&self) -> bool {
         let commit = self.commits().last().unwrap_or(self.first());
-        let before = self.samples.iter().rfind(|it| it.at_ms <= commit.at_ms - IN_WORK_MS);
-        self.position() >= before.map_or(self.first().stable, |it| it.stable)
+        let before = self.samples.iter().rfind(|sample| sample.at_ms <= commit.at_ms - IN_WORK_MS);
+        self.position() >= before.map_or(self.first().stable, |sample| sample.stable)
     }
 
     /// Whether a record has waited for its commit for longer than `patience_ms`.
@@ -110,10 +114,12 @@ impl Reading {
         self.position() < self.old_until && self.old_until <= self.first().end
     }
 
-    /// None until two commits are far enough apart. A rate over any other time depends on where the commits fall.
+    /// Measures from the first commit to the last. Returns `None` until they are far enough apart:
+    /// a rate over any other span would depend on where the commits happen to fall.
     pub(super) fn pace(&self) -> Option<Pace> {
         let first = self.commits().next()?;
-        let last = self.commits().last().filter(|it| it.at_ms - first.at_ms >= IN_WORK_MS)?;
+        let last =
+            self.commits().last().filter(|sample| sample.at_ms - first.at_ms >= IN_WORK_MS)?;
         Some(Pace {
             read: last.committed? - first.committed?,
             written: last.end - first.end,

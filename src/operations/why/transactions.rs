@@ -17,7 +17,8 @@ use vltava_protocol::wire::messages::describe_transactions::DescribeTransactions
 /// The time that followers get to replicate the end of a transaction.
 const REPLICATION: Duration = Duration::from_secs(2);
 
-/// Explains the last stable offset of a partition. A transaction that is younger than `usual_ms` is no cause.
+/// Explains the last stable offset of a partition. A transaction that is younger than `usual_ms` is
+/// not reported as a cause.
 pub async fn lso(
     cluster: &mut Cluster,
     place: &TopicPartition,
@@ -26,6 +27,7 @@ pub async fn lso(
     Ok(explain(&cluster.retry(async |cluster| collect(cluster, place, usual_ms).await).await?))
 }
 
+/// Reads the offsets of the partition, and the transaction that holds back its last stable offset.
 async fn collect(
     cluster: &mut Cluster,
     place: &TopicPartition,
@@ -35,10 +37,12 @@ async fn collect(
     // Read the end offset last, so that it is never below the stable offset.
     let stable = list_offset(cluster, place, LATEST, 1).await?;
     let end = list_offset(cluster, place, LATEST, 0).await?;
-    let open = if stable < end { earliest(cluster, place).await? } else { None };
+
+    let open = if stable < end { earliest_open_transaction(cluster, place).await? } else { None };
     if stable < end && open.is_none() {
         tokio::time::sleep(REPLICATION).await;
     }
+
     let is_unlisted = open.as_ref().is_some_and(|open| open.known.is_none());
     let sees_all = is_unlisted && sees_all_transactions(cluster).await?;
     let has_moved = list_offset(cluster, place, LATEST, 1).await? > stable;
@@ -46,29 +50,36 @@ async fn collect(
     Ok(Facts { place: place.clone(), stable, end, open, has_moved, sees_all, usual_ms, now })
 }
 
-async fn earliest(
+/// Finds the open transaction with the lowest start offset, and what its coordinator knows of it.
+async fn earliest_open_transaction(
     cluster: &mut Cluster,
     place: &TopicPartition,
 ) -> Result<Option<Open>, ClientError> {
-    let all = producers(cluster, place).await?;
-    let with_start = all.into_iter().filter(|state| state.current_txn_start_offset >= 0);
+    let states = producers(cluster, place).await?;
+    let with_start = states.into_iter().filter(|state| state.current_txn_start_offset >= 0);
     let Some(state) = with_start.min_by_key(|state| state.current_txn_start_offset) else {
         return Ok(None);
     };
+
     let listed = of_producers(cluster, vec![state.producer_id]).await?.remove(&state.producer_id);
-    let known = listed.map(|(coordinator, found)| Known {
-        has_partition: found
+    let known = listed.map(|(coordinator, described)| Known {
+        has_partition: described
             .topics
             .iter()
-            .any(|it| it.topic == place.topic && it.partitions.contains(&place.partition)),
-        id: found.transactional_id,
+            .any(|topic| topic.topic == place.topic && topic.partitions.contains(&place.partition)),
+        id: described.transactional_id,
         coordinator,
-        state: found.transaction_state,
-        since: Some(found.transaction_start_time_ms).filter(|since| *since >= 0),
-        timeout_ms: i64::from(found.transaction_timeout_ms),
+        state: described.transaction_state,
+        since: Some(described.transaction_start_time_ms).filter(|since| *since >= 0),
+        timeout_ms: i64::from(described.transaction_timeout_ms),
     });
-    // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
-    Ok(is_among(&producers(cluster, place).await?, &state).then_some(Open {
+
+    // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does
+    // not hang.
+    if !is_among(&producers(cluster, place).await?, &state) {
+        return Ok(None);
+    }
+    Ok(Some(Open {
         producer_id: state.producer_id,
         start: state.current_txn_start_offset,
         last_write: state.last_timestamp,
@@ -76,10 +87,10 @@ async fn earliest(
     }))
 }
 
-/// Whether the open transaction of `state` is among those of another reading.
-fn is_among(all: &[ProducerState], state: &ProducerState) -> bool {
-    let id = |one: &ProducerState| (one.producer_id, one.current_txn_start_offset);
-    all.iter().any(|one| id(one) == id(state))
+/// Whether `states` still has the open transaction of `state`.
+fn is_among(states: &[ProducerState], state: &ProducerState) -> bool {
+    let id = |producer: &ProducerState| (producer.producer_id, producer.current_txn_start_offset);
+    states.iter().any(|producer| id(producer) == id(state))
 }
 
 async fn producers(
@@ -89,22 +100,23 @@ async fn producers(
     let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
     let request = producers_request(std::slice::from_ref(place));
     let topics = cluster.node(leader).await?.ask(&request).await?.topics;
-    let found = topics
+    let partition = topics
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .next()
         .ok_or_else(|| ClientError::Protocol("the response lacks the partition".to_owned()))?;
-    ClientError::check(found.error_code, found.error_message)?;
-    Ok(found.active_producers)
+    ClientError::check(partition.error_code, partition.error_message)?;
+    Ok(partition.active_producers)
 }
 
 /// Whether all coordinators run, and this user may describe any transactional id. Otherwise a transaction that nobody
 /// lists may be alive, however old the timestamps are that its producer has chosen.
 pub async fn sees_all_transactions(cluster: &mut Cluster) -> Result<bool, ClientError> {
     let topics = cluster.metadata(Some(&[TRANSACTION_TOPIC.to_owned()]), false).await?.topics;
-    if topics.iter().flat_map(|topic| &topic.partitions).any(|one| one.leader_id < 0) {
+    if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0) {
         return Ok(false);
     }
+
     // Only a permission for all ids covers this name.
     let request = DescribeTransactionsRequest {
         transactional_ids: vec!["*".to_owned()],
@@ -113,7 +125,7 @@ pub async fn sees_all_transactions(cluster: &mut Cluster) -> Result<bool, Client
     let states = cluster.any().await?.ask(&request).await?.transaction_states;
     Ok(states
         .iter()
-        .all(|it| it.error_code != ErrorCode::TransactionalIdAuthorizationFailed.code()))
+        .all(|state| state.error_code != ErrorCode::TransactionalIdAuthorizationFailed.code()))
 }
 
 #[cfg(test)]

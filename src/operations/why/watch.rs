@@ -33,39 +33,45 @@ fn millis(time: Duration) -> Millis {
     Millis::try_from(time.as_millis()).unwrap_or(Millis::MAX)
 }
 
-/// Explains the lag of a group after a watch whose length is within `time`.
+/// Watches a group, and explains its lag. The watch lasts at least for the start of `time`, and
+/// ends once a longer one would tell nothing more, at the latest at the end of `time`.
 pub async fn lag(
     cluster: &mut Cluster,
     group: &Group,
     time: RangeInclusive<Duration>,
 ) -> Result<Answer, ClientError> {
-    let mut facts = partitions_of(cluster, group).await?;
+    let mut facts = list_partitions(cluster, group).await?;
     facts.patience_ms = millis(PATIENCE.max(*time.end()));
+
     let began = Instant::now();
     sample(cluster, &mut facts, 0).await?;
     find_voids(cluster, &mut facts).await;
-    let mut over = Duration::ZERO;
+    let mut elapsed = Duration::ZERO;
     while !facts.partitions.is_empty()
-        && (over < *time.start() || (over < *time.end() && !is_decided(&facts)))
+        && (elapsed < *time.start() || (elapsed < *time.end() && !is_decided(&facts)))
     {
         sleep(PAUSE.max(*time.end() / SAMPLES_MAX)).await;
-        over = began.elapsed();
-        sample(cluster, &mut facts, millis(over)).await?;
+        elapsed = began.elapsed();
+        sample(cluster, &mut facts, millis(elapsed)).await?;
     }
     if facts.has_commits() {
         find_voids(cluster, &mut facts).await;
     }
-    let mut held = Vec::from_iter(facts.partitions.iter().filter(|(_, it)| it.is_at_transaction()));
-    held.sort_by_key(|(_, it)| (!it.is_overdue(facts.patience_ms), -it.lag()));
+
+    // Explain the transactions at which the group waits, the most pressing ones first.
+    let mut held =
+        Vec::from_iter(facts.partitions.iter().filter(|(_, reading)| reading.is_at_transaction()));
+    held.sort_by_key(|(_, reading)| (!reading.is_overdue(facts.patience_ms), -reading.lag()));
     for (place, _) in held.into_iter().take(EXPLAINED_MAX) {
-        if let Ok(found) = lso(cluster, place, TRANSACTION_USUAL_MS).await {
-            facts.transactions.insert(place.clone(), found.causes);
+        if let Ok(answer) = lso(cluster, place, TRANSACTION_USUAL_MS).await {
+            facts.transactions.insert(place.clone(), answer.causes);
         }
     }
     Ok(explain(&facts).after(&history(cluster, &facts).await))
 }
 
-async fn partitions_of(cluster: &mut Cluster, group: &Group) -> Result<Facts, ClientError> {
+/// Starts the facts with the partitions that the group reads and their owners, but no samples.
+async fn list_partitions(cluster: &mut Cluster, group: &Group) -> Result<Facts, ClientError> {
     let mut facts = Facts {
         group: group.name.clone(),
         members: group.members.len(),
@@ -74,23 +80,29 @@ async fn partitions_of(cluster: &mut Cluster, group: &Group) -> Result<Facts, Cl
     };
     let mut used = Vec::from_iter(committed(cluster, &group.name, None).await?.into_keys());
     used.extend(group.members.iter().flat_map(|member| member.partitions()));
+
     // All partitions of these topics count: a member may have ended before its first commit in one.
     for topic in topics::refresh(cluster, &used).await? {
         let name = topic.name.unwrap_or_default();
-        let all =
-            topic.partitions.iter().map(|one| TopicPartition::new(&name, one.partition_index));
-        facts.partitions.extend(all.map(|place| (place, Reading::default())));
+        let places = topic
+            .partitions
+            .iter()
+            .map(|partition| TopicPartition::new(&name, partition.partition_index));
+        facts.partitions.extend(places.map(|place| (place, Reading::default())));
     }
+
     for member in &group.members {
         for place in member.partitions() {
             let name = Some(owner(&member.client_id, &member.host));
-            facts.partitions.entry(place).and_modify(|reading| reading.owner = name);
+            if let Some(reading) = facts.partitions.get_mut(&place) {
+                reading.owner = name;
+            }
         }
     }
     Ok(facts)
 }
 
-/// Adds a sample to each partition whose leader answers.
+/// Adds a sample to each partition whose leader answers. `at_ms` is the time since the watch began.
 async fn sample(
     cluster: &mut Cluster,
     facts: &mut Facts,
@@ -110,24 +122,28 @@ async fn sample(
     let [starts, stables, ends, recent] = cluster.retry(ask).await?;
     // The commits come last, so that records that are deleted after their commit do not seem lost.
     let commits = committed(cluster, &facts.group, None).await?;
+
     for (place, reading) in &mut facts.partitions {
-        let found = [&starts, &stables, &ends].map(|all| all.get(place).copied());
-        let [Some(start), Some(stable), Some(end)] = found else { continue };
-        let committed = commits.get(place).map(|one| one.offset);
+        let offsets = [&starts, &stables, &ends].map(|by_place| by_place.get(place).copied());
+        let [Some(start), Some(stable), Some(end)] = offsets else { continue };
+        let committed = commits.get(place).map(|commit| commit.offset);
         reading.samples.push(Sample { at_ms, committed, stable, end });
         reading.start = start;
-        reading.old_until = recent.get(place).map_or(0, |at| if *at < 0 { end } else { *at });
+        // A negative offset means that no record is recent enough, so that all are old.
+        reading.old_until =
+            recent.get(place).map_or(0, |&offset| if offset < 0 { end } else { offset });
     }
     Ok(())
 }
 
-/// Looks whether the lag that would be blamed begins with offsets that give a consumer no record.
+/// For each partition whose lag would be reported, checks whether the lag begins with offsets that
+/// give a consumer no record, and notes them in [`Reading::void`].
 async fn find_voids(cluster: &mut Cluster, facts: &mut Facts) {
-    let mut behind =
-        Vec::from_iter(facts.partitions.iter_mut().filter(|(_, it)| {
-            !it.keeps_up() && (it.lag() == 1 || it.is_overdue(facts.patience_ms))
-        }));
+    let mut behind = Vec::from_iter(facts.partitions.iter_mut().filter(|(_, reading)| {
+        !reading.keeps_up() && (reading.lag() == 1 || reading.is_overdue(facts.patience_ms))
+    }));
     behind.sort_by_key(|(_, reading)| reading.lag());
+
     let mut left = FETCHED_MAX;
     for (place, reading) in behind {
         let from = reading.last().committed.unwrap_or(0).max(reading.start);
@@ -139,7 +155,8 @@ async fn find_voids(cluster: &mut Cluster, facts: &mut Facts) {
     }
 }
 
-/// The offset up to which a consumer of committed records gets nothing; none for a user who may not read.
+/// Returns the offset, starting at `from`, up to which a `read_committed` consumer gets no record.
+/// Returns `None` if the fetch fails, as it does for a user who may not read.
 async fn next_record(
     cluster: &mut Cluster,
     place: &TopicPartition,
@@ -148,8 +165,10 @@ async fn next_record(
     let wanted = cluster.target(place).read_from(from, FETCH_BYTES);
     let request = FetchRequest { isolation_level: 1, ..fetch::request([wanted]) };
     let leader = cluster.node(cluster.leader(&place.topic, place.partition)?).await.ok()?;
-    let found = fetch::send(&*leader, &request).await.ok()?.pop()?;
-    let chunk = Chunk::new(place.clone(), from, found.records?).without(found.aborted_transactions);
+    let fetched = fetch::send(&*leader, &request).await.ok()?.pop()?;
+    let chunk =
+        Chunk::new(place.clone(), from, fetched.records?).without(fetched.aborted_transactions);
+
     let mut first = None;
     let end = chunk.records_within(4 << 20, |_, record| {
         first = Some(record.offset);
@@ -166,6 +185,6 @@ async fn history(cluster: &mut Cluster, facts: &Facts) -> Vec<Event> {
     let mut questions = vec![Question { group: Some(facts.group.clone()), ..Question::default() }];
     questions.extend(topics.into_iter().take(EXPLAINED_MAX).map(of_topic));
     let is_change =
-        |it: &Event| it.group.is_empty() && matches!(it.kind, Kind::Setting | Kind::Data);
+        |event: &Event| event.group.is_empty() && matches!(event.kind, Kind::Setting | Kind::Data);
     recall(cluster, questions, |event| event.group == facts.group || is_change(event)).await
 }
