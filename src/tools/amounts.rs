@@ -1,10 +1,10 @@
 //! Turns times and sizes with a unit, such as `7d` or `50MB`, into the plain numbers that options and settings take.
-//! Any other text stays, and is judged where it is used.
+//! Any other text is left as it is, and is validated where it is used.
 
 use vltava_protocol::text::{parse_size, parse_span};
 
-/// The value of an option whose help shows it as `placeholder`.
-pub(crate) fn of_option(placeholder: Option<&str>, text: String) -> String {
+/// Converts the value of an option. `placeholder` is how the help shows the value, and gives its unit.
+pub(crate) fn convert_option(placeholder: Option<&str>, text: String) -> String {
     let number = match placeholder {
         Some("MS") => parse_span(&text),
         Some("SECONDS") => parse_span(&text).filter(|ms| ms % 1_000 == 0).map(|ms| ms / 1_000),
@@ -14,7 +14,7 @@ pub(crate) fn of_option(placeholder: Option<&str>, text: String) -> String {
     number.map_or(text, |number| number.to_string())
 }
 
-/// The value of a setting, whose name ends with its unit.
+/// Converts the value of the setting `name`. The name gives the unit.
 pub fn of_setting(name: &str, text: String) -> String {
     let placeholder = match name {
         _ if name.ends_with(".ms") => Some("MS"),
@@ -24,7 +24,7 @@ pub fn of_setting(name: &str, text: String) -> String {
         }
         _ => None,
     };
-    of_option(placeholder, text)
+    convert_option(placeholder, text)
 }
 
 #[cfg(test)]

@@ -90,7 +90,8 @@ impl Complaint {
 }
 
 impl Help<'_> {
-    /// The error with the way to this command's help, or the whole help if there is no message.
+    /// Returns the error `message` with a hint at this command's help. Without a message, returns
+    /// the help itself.
     fn stop(&self, message: Option<String>) -> Stop {
         let program = self.parent.unwrap_or(self.program).name;
         match message {
@@ -106,14 +107,15 @@ impl Help<'_> {
 impl Program {
     /// Parses a command line without the program's name.
     pub fn parse(&self, args: &[String]) -> Result<Parsed, Stop> {
-        let mut reading = Reading {
+        let mut parser = Parser {
             program: self,
             parent: None,
             last: None,
             args: args.iter(),
             parsed: Parsed::default(),
         };
-        let word = reading.run().map_err(|why| self.help().stop(why))?;
+        let word = parser.run().map_err(|why| self.help().stop(why))?;
+
         if !self.commands.is_empty() {
             let names = Vec::from_iter(self.verbs());
             let choose = format!("Choose one of {}.", names.join(", "));
@@ -123,22 +125,26 @@ impl Program {
                 let meant = did_you_mean(&word, names);
                 return Err(self.wrong(format!("There is no command '{word}'.{meant} {choose}")));
             };
-            reading.parsed.command = help.program.name;
-            reading.program = help.program;
-            reading.parent = Some(self).filter(|_| !convention::is_kafkas());
-            reading.last = None;
-            reading.run().map_err(|why| help.stop(why))?;
-            self.complete(help.program, &mut reading.parsed)?;
-            reading.check().map_err(|why| help.stop(why))?;
-            reading.program = self;
+
+            // Parse the rest of the line as the sub-command's.
+            parser.parsed.command = help.program.name;
+            parser.program = help.program;
+            parser.parent = if convention::is_kafkas() { None } else { Some(self) };
+            parser.last = None;
+            parser.run().map_err(|why| help.stop(why))?;
+            self.apply_profile(help.program, &mut parser.parsed)?;
+            parser.check().map_err(|why| help.stop(why))?;
+            parser.program = self;
         }
-        self.complete(self, &mut reading.parsed)?;
-        reading.check().map_err(|why| self.help().stop(why))?;
-        Ok(reading.parsed)
+
+        self.apply_profile(self, &mut parser.parsed)?;
+        parser.check().map_err(|why| self.help().stop(why))?;
+        Ok(parser.parsed)
     }
 
-    /// Adds a profile's cluster, if `part`, this command or its sub-command, has an address.
-    fn complete(&self, part: &Self, parsed: &mut Parsed) -> Result<(), Stop> {
+    /// Fills in the cluster from a profile, if `part` takes the address of a cluster. `part` is this
+    /// command or its sub-command.
+    fn apply_profile(&self, part: &Self, parsed: &mut Parsed) -> Result<(), Stop> {
         let argument = parsed.arguments.first().cloned();
         let verb = argument.as_deref().unwrap_or(parsed.command);
         profiles::complete(part, verb, parsed).map(drop).map_err(|message| {
@@ -153,11 +159,12 @@ impl Program {
     /// The option whose long name begins with `start`; none if that could be several.
     fn abbreviated(&self, start: &str) -> Option<&'static Opt> {
         let begins = |option: &&Opt| option.flags().any(|flag| flag.starts_with(start));
-        let mut found: Vec<_> = self.all_options().filter(begins).collect();
-        if found.len() > 1 {
-            found.retain(|option| !option.is_newer);
+        let mut candidates: Vec<_> = self.all_options().filter(begins).collect();
+        if candidates.len() > 1 {
+            // A newer option must not make an abbreviation ambiguous that scripts already use.
+            candidates.retain(|option| !option.is_newer);
         }
-        found.pop().filter(|_| found.is_empty())
+        if candidates.len() == 1 { candidates.pop() } else { None }
     }
 
     /// An error that the tool itself found in its options.
@@ -180,7 +187,8 @@ impl Program {
     }
 }
 
-struct Reading<'a> {
+/// The state of parsing one command line.
+struct Parser<'a> {
     program: &'a Program,
     /// The command whose options may also follow its sub-command `program`.
     parent: Option<&'a Program>,
@@ -191,11 +199,11 @@ struct Reading<'a> {
 }
 
 /// A parse result. The error is a message, or none if `--help` was given.
-type Read<T> = Result<T, Option<String>>;
+type ParseResult<T> = Result<T, Option<String>>;
 
-impl Reading<'_> {
+impl Parser<'_> {
     /// Reads all arguments. It stops at a sub-command, and returns it.
-    fn run(&mut self) -> Read<Option<String>> {
+    fn run(&mut self) -> ParseResult<Option<String>> {
         while let Some(arg) = self.args.next() {
             if !is_option(arg) {
                 if !self.program.commands.is_empty() {
@@ -203,9 +211,9 @@ impl Reading<'_> {
                 }
                 self.operand(arg)?;
             } else if let Some(json) = guesses::json(self.program, arg, &mut self.args) {
-                self.give(json, None)?;
+                self.add_option(json, None)?;
             } else if let Some(option) = self.guessed(arg) {
-                self.give(option, arg.split_once('=').map(|(_, value)| value))?;
+                self.add_option(option, arg.split_once('=').map(|(_, value)| value))?;
             } else if let Some(long) = arg.strip_prefix("--") {
                 self.long(long)?;
             } else {
@@ -215,36 +223,43 @@ impl Reading<'_> {
         Ok(None)
     }
 
-    fn operand(&mut self, word: &str) -> Read<()> {
+    /// Takes a word that is no option: as a positional argument, or else as the name of an action.
+    fn operand(&mut self, word: &str) -> ParseResult<()> {
         if !self.program.operands.is_empty() {
             self.parsed.arguments.push(word.to_owned());
             return Ok(());
         }
-        match guesses::action(self.program, word, |it| self.parsed.has(it)) {
-            Some(action) => self.give(action, None),
+        match guesses::action(self.program, word, |name| self.parsed.has(name)) {
+            Some(action) => self.add_option(action, None),
             None => Err(Some(format!("{}.", guesses::stray(word, self.last)))),
         }
     }
 
-    /// The option that `arg` stands for although the command has not declared it so.
+    /// Returns the option that `arg` probably means, if the command itself does not know that
+    /// spelling. Nothing is guessed under Kafka's names.
     fn guessed(&self, arg: &str) -> Option<&'static Opt> {
-        let flag = arg.split('=').next().filter(|_| !convention::is_kafkas())?;
+        if convention::is_kafkas() {
+            return None;
+        }
+        let flag = arg.split('=').next()?;
         if self.program.flag(flag).or_else(|| self.program.abbreviated(flag)).is_some() {
             return None;
         }
-        let found = [self.program].into_iter().chain(self.parent).find_map(|program| {
+
+        let guess = [self.program].into_iter().chain(self.parent).find_map(|program| {
             // With one dash, `-bootstrap-server` would be `-b ootstrap-server`.
             let long = program.flag(flag).or_else(|| program.flag(&format!("-{flag}")));
             long.or_else(|| guesses::letter(program, flag))
         });
-        found.filter(|option| option.name() != "help")
+        guess.filter(|option| option.name() != "help")
     }
 
     /// Checks that required options were given. As in argparse4j, the last one declared is reported first.
-    fn check(&self) -> Read<()> {
+    fn check(&self) -> ParseResult<()> {
         if profiles::lacks_cluster(self.program, &self.parsed) {
             return Err(Some(profiles::NO_CLUSTER.to_owned()));
         }
+
         let mut missing = self.program.requirements();
         missing.retain(|choices| !choices.iter().any(|option| self.parsed.has(option.name())));
         if let Some(alone) = missing.iter().rfind(|choices| choices.len() == 1) {
@@ -255,7 +270,8 @@ impl Reading<'_> {
         Err(Some(format!("one of the arguments {} is required", titles.join(" "))))
     }
 
-    fn long(&mut self, long: &str) -> Read<()> {
+    /// Parses `--name` or `--name=value`. `long` lacks the dashes.
+    fn long(&mut self, long: &str) -> ParseResult<()> {
         let (name, value) = match long.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (long, None),
@@ -264,44 +280,50 @@ impl Reading<'_> {
         let abbreviated = self.program.abbreviated(&name);
         match self.program.flag(&name).or(abbreviated) {
             Some(option) if option.name() == "help" => Err(None),
-            Some(option) => self.give(option, value),
+            Some(option) => self.add_option(option, value),
             None => Err(Some(self.program.unknown_option(&name))),
         }
     }
 
-    fn short(&mut self, arg: &str) -> Read<()> {
+    /// Parses joined short options. The first that takes a value gets the rest of the word.
+    fn short(&mut self, arg: &str) -> ParseResult<()> {
         let letters = arg.trim_start_matches('-');
-        for (at, letter) in letters.char_indices() {
+        for (index, letter) in letters.char_indices() {
             let Some(option) = self.program.flag(&format!("-{letter}")) else {
                 return Err(Some(self.program.unknown_option(arg)));
             };
             match option.takes() {
                 _ if option.name() == "help" => return Err(None),
-                Takes::Nothing => self.give(option, None)?,
+                Takes::Nothing => self.add_option(option, None)?,
                 _ => {
                     let rest =
-                        letters.get(at + letter.len_utf8()..).filter(|rest| !rest.is_empty());
-                    return self
-                        .give(option, rest.map(|rest| rest.strip_prefix('=').unwrap_or(rest)));
+                        letters.get(index + letter.len_utf8()..).filter(|rest| !rest.is_empty());
+                    return self.add_option(
+                        option,
+                        rest.map(|rest| rest.strip_prefix('=').unwrap_or(rest)),
+                    );
                 }
             }
         }
         Ok(())
     }
 
-    fn give(&mut self, option: &Opt, value: Option<&str>) -> Read<()> {
-        let excluded = |other: &&Opt| {
+    /// Records that `option` was given. `value` is what was attached to it, as in `--name=value`;
+    /// without that, an option that takes values gets them from the following arguments.
+    fn add_option(&mut self, option: &Opt, value: Option<&str>) -> ParseResult<()> {
+        let conflicts = |other: &&Opt| {
             other.group.is_some()
                 && other.group == option.group
                 && other.name() != option.name()
                 && self.parsed.has(other.name())
         };
         let programs = [self.program].into_iter().chain(self.parent);
-        if let Some(other) = programs.flat_map(Program::all_options).find(excluded) {
+        if let Some(other) = programs.flat_map(Program::all_options).find(conflicts) {
             let this = option.title();
             let other = other.title();
             return Err(Some(format!("argument {this}: not allowed with argument {other}")));
         }
+
         self.last = Some(option.name());
         let values = self.parsed.options.entry(option.name()).or_default();
         match (option.takes(), value) {
@@ -323,6 +345,8 @@ impl Reading<'_> {
                 values.extend(more);
             }
         }
+
+        // Convert units and add default ports. Of several values, only the last is converted.
         if let Some(last) = values.pop() {
             values.push(guesses::value(option, last));
         }

@@ -26,7 +26,8 @@ pub fn choose(has_kafkas_name: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Chooses our conventions for a command line that Kafka's tool would refuse: no script for Kafka has it.
+/// Switches to our conventions. It is for a command line that Kafka's tool would refuse, and that
+/// therefore cannot come from a script written for Kafka.
 pub fn choose_ours() {
     IS_KAFKAS.store(false, Ordering::Relaxed);
 }

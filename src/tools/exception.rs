@@ -1,4 +1,5 @@
-//! The error of a tool. One from a broker has the name that Kafka's tools print for it, because scripts look for that.
+//! The error of a tool. An error from a broker carries the name of the Java exception that Kafka's
+//! tools print for it, because scripts look for that name.
 
 use std::fmt;
 
@@ -61,8 +62,12 @@ impl Exception {
     }
 
     fn print(&self) {
-        let next = ADVICE.iter().find(|(code, _)| exception_class(*code) == self.class);
-        complain(&format!("{self}\n{}", next.map(|(_, it)| format!("{it}\n")).unwrap_or_default()));
+        let advice = ADVICE
+            .iter()
+            .find(|(code, _)| exception_class(*code) == self.class)
+            .map(|(_, advice)| format!("{advice}\n"))
+            .unwrap_or_default();
+        complain(&format!("{self}\n{advice}"));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The spellings that people guess from other programs, such as `topics list`, `-t` and `-o json`.
 //!
-//! A guess counts only where it can mean one thing. Under Kafka's names none does, so scripts get Kafka's answers.
+//! A guess is accepted only where it can mean just one thing. Under Kafka's names nothing is
+//! guessed, so that scripts get Kafka's answers.
 
 use crate::convention::is_kafkas;
 use crate::help::{Opt, Program, Takes};
@@ -23,11 +24,13 @@ const SINGULARS: [&str; 9] = [
 ];
 const DEFAULT_PORT: u16 = 9092;
 
-/// The words after `vltava` with the command first, and under its own name.
+/// Normalizes the words after `vltava`: the command comes first and has its proper name, and any
+/// connection options that stood before it follow it.
 pub fn in_order(mut words: &[String]) -> Vec<String> {
     if is_kafkas() {
         return words.to_vec();
     }
+
     let mut connection = take_connection(&mut words);
     let Some((command, mut rest)) = words.split_first() else { return Vec::new() };
     let has = |action: &str| rest.iter().any(|word| word.trim_start_matches('-') == action);
@@ -35,13 +38,14 @@ pub fn in_order(mut words: &[String]) -> Vec<String> {
         // `groups` can only list.
         "group" | "groups" if has("describe") && !has("list") => "consumer-groups".to_owned(),
         "group" if !has("list") => "consumer-groups".to_owned(),
-        one if SINGULARS.contains(&one) => format!("{one}s"),
+        singular if SINGULARS.contains(&singular) => format!("{singular}s"),
         other => other.to_owned(),
     }];
+
     // The options of these two belong to the sub-command.
     if matches!(command.as_str(), "cluster" | "takeover") {
         connection.extend(take_connection(&mut rest));
-        if let Some((verb, more)) = rest.split_first().filter(|(it, _)| !it.starts_with('-')) {
+        if let Some((verb, more)) = rest.split_first().filter(|(word, _)| !word.starts_with('-')) {
             line.push(verb.clone());
             rest = more;
         }
@@ -67,43 +71,55 @@ pub(crate) fn take_connection(words: &mut &[String]) -> Vec<String> {
 
 /// The option that a letter stands for, if the command has not declared that letter.
 pub(crate) fn letter(program: &Program, flag: &str) -> Option<&'static Opt> {
-    let (_, name) = LETTERS.iter().find(|(letter, _)| *letter == flag && !is_kafkas())?;
-    program.option(name).filter(|_| program.flag(flag).is_none())
+    if is_kafkas() || program.flag(flag).is_some() {
+        return None;
+    }
+    let (_, name) = LETTERS.iter().find(|(letter, _)| *letter == flag)?;
+    program.option(name)
 }
 
-/// The option `--json`, if `word` begins `-o json` or its like. It then takes the value from `rest`.
+/// Returns the option `--json` if `word` begins `-o json`, `--output json` or `--format json`. If the
+/// value is a separate word, consumes it from `rest`.
 pub(crate) fn json(
     program: &Program,
     word: &str,
     rest: &mut std::slice::Iter<'_, String>,
 ) -> Option<&'static Opt> {
-    let option = program.option("json").filter(|_| !is_kafkas())?;
+    if is_kafkas() {
+        return None;
+    }
+    let option = program.option("json")?;
     let mut flags =
-        ["-o", "--output", "--format"].into_iter().filter(|it| program.flag(it).is_none());
+        ["-o", "--output", "--format"].into_iter().filter(|flag| program.flag(flag).is_none());
     match flags.find_map(|flag| word.strip_prefix(flag))? {
         "=json" | "json" => Some(option),
-        "" if rest.as_slice().first()? == "json" => rest.next().and(Some(option)),
+        "" if rest.as_slice().first()? == "json" => {
+            rest.next();
+            Some(option)
+        }
         _ => None,
     }
 }
 
-/// The action that a word without dashes names, if the line `has` none.
+/// Returns the action that a word without dashes names, as in `topics list`, unless the line
+/// already has an action. `has` tells whether an option was given.
 pub(crate) fn action(
     program: &Program,
     word: &str,
     has: impl Fn(&str) -> bool,
 ) -> Option<&'static Opt> {
-    let is_action = |it: &&Opt| {
-        it.group == Some("action")
-            || (it.group.is_none() && it.is_required && it.takes() == Takes::Nothing)
+    let is_action = |option: &&Opt| {
+        option.group == Some("action")
+            || (option.group.is_none() && option.is_required && option.takes() == Takes::Nothing)
     };
-    if is_kafkas() || program.all_options().filter(is_action).any(|it| has(it.name())) {
+    if is_kafkas() || program.all_options().filter(is_action).any(|option| has(option.name())) {
         return None;
     }
-    program.option(word).filter(|it| is_action(it) && it.takes() == Takes::Nothing)
+    program.option(word).filter(|option| is_action(option) && option.takes() == Takes::Nothing)
 }
 
-/// The option whose value a word is, as in `topics --describe orders`, if the line `has` named nothing else.
+/// Returns the option whose value a bare word is, as in `topics --describe orders`, unless the line
+/// already says what to act on. `has` tells whether an option was given.
 pub(crate) fn subject(
     program: &Program,
     word: &str,
@@ -120,9 +136,12 @@ pub(crate) fn subject(
     };
     let rivals =
         [name, "list", "topic-id", "topic-partitions", "include", "all-groups", "validate-regex"];
-    // These are an address, a setting, and the value of a switch.
+    // The word may rather be an address, a setting, or the value of a switch.
     let is_other = word.contains([':', '=']) || matches!(word, "" | "true" | "false");
-    (!is_kafkas() && !is_other && !rivals.into_iter().any(has)).then_some(name)
+    if is_kafkas() || is_other || rivals.into_iter().any(has) {
+        return None;
+    }
+    Some(name)
 }
 
 /// The value of an option as the tool reads it: with plain numbers, and with a port for each broker.
@@ -130,7 +149,7 @@ pub(crate) fn value(option: &Opt, text: String) -> String {
     if option.flags().any(|flag| flag == "-b") {
         with_ports(&text)
     } else {
-        crate::amounts::of_option(option.value(), text)
+        crate::amounts::convert_option(option.value(), text)
     }
 }
 
@@ -138,12 +157,12 @@ pub(crate) fn value(option: &Opt, text: String) -> String {
 pub fn with_ports(brokers: &str) -> String {
     let complete = |entry: &str| {
         let host = entry.trim();
-        let whole = format!("{host}:{DEFAULT_PORT}");
+        let with_port = format!("{host}:{DEFAULT_PORT}");
         // A number alone is rather a port.
         let is_host = host.ends_with(']')
-            || (!host.contains(':') && !host.bytes().all(|it| it.is_ascii_digit()));
-        if is_host && !is_kafkas() && Address::parse(&whole).is_ok() {
-            whole
+            || (!host.contains(':') && !host.bytes().all(|byte| byte.is_ascii_digit()));
+        if is_host && !is_kafkas() && Address::parse(&with_port).is_ok() {
+            with_port
         } else {
             entry.to_owned()
         }
@@ -153,7 +172,7 @@ pub fn with_ports(brokers: &str) -> String {
 
 /// Refuses a switch such as `--execute=false`, which Kafka's parser takes for `--execute`.
 pub(crate) fn check_switch(option: &Opt, value: Option<&str>) -> Result<(), String> {
-    let is_no = |it: &str| ["false", "no", "off", "0"].contains(&it.to_lowercase().as_str());
+    let is_no = |text: &str| ["false", "no", "off", "0"].contains(&text.to_lowercase().as_str());
     if value.is_some_and(is_no) && !is_kafkas() {
         Err(format!("--{} takes no value: leave it out to turn it off.", option.name()))
     } else {

@@ -24,8 +24,8 @@ pub fn vault_settings(file: Option<&str>) -> Result<Settings, String> {
     sources.settings_without_vault().map_err(|error| error.to_string())
 }
 
-/// Reads a key file, and asks Vault once for its wrapped keys. One that Vault does not give is an error only when it is
-/// used. `settings` is called only if there are such keys.
+/// Reads a key file, and asks Vault once to unwrap its wrapped keys. A key that Vault does not
+/// unwrap causes an error only when it is used. `settings` is called only if there are wrapped keys.
 pub fn open(
     path: &str,
     settings: impl FnOnce() -> Result<Settings, String>,

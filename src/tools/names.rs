@@ -7,23 +7,27 @@ use crate::profiles::file;
 use crate::{guesses, tool};
 use vltava_client::admin::groups;
 
-/// A person waits for the answer.
+/// The time limit for asking the cluster. It is short, because a person is waiting at the prompt.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// The values that may follow the last of these words of a command line; none if the cluster does not tell them.
+/// Returns the completions for the value of the last option in `words`. The list is empty if the
+/// cluster does not answer.
 pub fn after(words: &[String]) -> Vec<String> {
     let mut names = match words.last().map(String::as_str) {
         Some("--profile") => file::names(),
-        Some(option @ ("--topic" | "--group")) => of_cluster(words, option).unwrap_or_default(),
+        Some(option @ ("--topic" | "--group")) => ask_cluster(words, option).unwrap_or_default(),
         _ => Vec::new(),
     };
     // Clients choose the names of groups, and a shell would run what is in them.
-    names.retain(|name| name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it)));
+    names.retain(|name| {
+        name.chars().all(|letter| letter.is_alphanumeric() || "._-".contains(letter))
+    });
     names.sort_unstable();
     names
 }
 
-fn of_cluster(mut words: &[String], option: &str) -> Option<Vec<String>> {
+/// Lists the topics or groups of the cluster that the connection options among `words` name.
+fn ask_cluster(mut words: &[String], option: &str) -> Option<Vec<String>> {
     let mut connection = Vec::new();
     while let Some((_, rest)) = words.split_first() {
         match guesses::take_connection(&mut words) {
@@ -31,6 +35,7 @@ fn of_cluster(mut words: &[String], option: &str) -> Option<Vec<String>> {
             taken => connection.extend(taken),
         }
     }
+
     // Any tool's declaration of these options will do.
     let parsed = UNDO.parse(&connection).ok()?;
     let mut cluster = tool::cluster_of(&parsed, parsed.value("command-config")).ok()?;

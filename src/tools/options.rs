@@ -63,6 +63,7 @@ impl Usage {
         if given.has("json") {
             convention::choose_ours();
         }
+
         given.is_readdressed = given.has("profile") && given.has("bootstrap-server");
         given.registry = profiles::complete(self.program, "", &mut given).map_err(Stop::Profile)?;
         // The one action that needs no cluster.
@@ -72,6 +73,7 @@ impl Usage {
         Ok(given)
     }
 
+    /// Collects the options of a command line, and then deals with the words that belong to none.
     fn read(&self, args: &[String]) -> Result<Given, Stop> {
         let mut given = Given::default();
         let mut args = args.iter();
@@ -79,10 +81,12 @@ impl Usage {
         while let Some(arg) = args.next() {
             let after = given.options.last().map(|(name, _)| *name);
             if arg == "--" {
-                let rest = args.filter(|_| !convention::is_kafkas());
-                strays.extend(rest.map(|word| (word.as_str(), after)));
+                if !convention::is_kafkas() {
+                    strays.extend(args.map(|word| (word.as_str(), after)));
+                }
                 break;
             }
+
             if let Some(json) = guesses::json(self.program, arg, &mut args) {
                 given.options.push((json.name(), None));
                 continue;
@@ -91,16 +95,21 @@ impl Usage {
                 strays.push((arg.as_str(), after));
                 continue;
             };
+
             let (name, value) = match option.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (option, None),
             };
             let letter = format!("-{name}");
-            let short =
-                || self.program.flag(&letter).or_else(|| guesses::letter(self.program, &letter));
-            let Some(option) = self.program.option(name).or_else(short) else {
+            let option = self
+                .program
+                .option(name)
+                .or_else(|| self.program.flag(&letter))
+                .or_else(|| guesses::letter(self.program, &letter));
+            let Some(option) = option else {
                 return Err(Stop::Usage(self.program.unknown_option(arg)));
             };
+
             let value = match option.takes() {
                 Takes::Nothing => {
                     guesses::check_switch(option, value.as_deref()).map_err(Stop::Usage)?;
@@ -112,43 +121,54 @@ impl Usage {
                 }
                 Takes::Perhaps => {
                     // A negative number is a value.
-                    let is_value =
-                        |next: &&String| !next.starts_with('-') || next.parse::<i64>().is_ok();
-                    let next = args.as_slice().first().filter(is_value);
-                    value.or_else(|| next.and_then(|_| args.next()).cloned())
+                    let is_next_a_value = args
+                        .as_slice()
+                        .first()
+                        .is_some_and(|next| !next.starts_with('-') || next.parse::<i64>().is_ok());
+                    if value.is_none() && is_next_a_value { args.next().cloned() } else { value }
                 }
             };
             let value = value.map(|text| guesses::value(option, text));
             given.options.push((option.name(), value));
         }
+
         if !given.has("help") {
-            self.place(&strays, &mut given).map_err(Stop::Usage)?;
+            self.interpret_strays(&strays, &mut given).map_err(Stop::Usage)?;
         }
         Ok(given)
     }
 
-    /// Takes an action and its subject from the words that no option has taken. Each comes with the option before it.
-    /// Kafka ignores such words. Here the rest is ignored only where that cannot change what the command hits.
-    fn place(&self, mut words: &[(&str, Option<&str>)], given: &mut Given) -> Result<(), String> {
+    /// Takes an action and its subject, as in `topics describe orders`, from the words that no
+    /// option has taken. Each of `words` comes with the option that stood before it.
+    ///
+    /// Kafka ignores such words. Here the remaining words are ignored, with a warning, only where
+    /// that cannot change what the command acts on.
+    fn interpret_strays(
+        &self,
+        mut words: &[(&str, Option<&str>)],
+        given: &mut Given,
+    ) -> Result<(), String> {
         let has_dash = words.iter().any(|(word, _)| word.starts_with(['–', '—', '−']));
         if has_dash && !convention::is_kafkas() {
             return Err(
                 "An option begins with a typographic dash: type -- in its place.".to_owned()
             );
         }
+
         let action = words
             .first()
-            .and_then(|(word, _)| guesses::action(self.program, word, |it| given.has(it)));
+            .and_then(|(word, _)| guesses::action(self.program, word, |name| given.has(name)));
         if let Some(action) = action {
             given.options.push((action.name(), None));
             words = &words[1..];
         }
         if let [(word, _)] = words
-            && let Some(name) = guesses::subject(self.program, word, |it| given.has(it))
+            && let Some(name) = guesses::subject(self.program, word, |name| given.has(name))
         {
             given.options.push((name, Some((*word).to_owned())));
             return Ok(());
         }
+
         for (word, after) in words {
             let stray = guesses::stray(word, *after);
             if profiles::may_name_cluster(self.program, given, word) {
@@ -237,11 +257,11 @@ impl Given {
     }
 
     /// Fails unless exactly one of two options was given.
-    pub fn one_of(&self, [one, other]: [&str; 2]) -> Result<(), Stop> {
-        if self.has(one) != self.has(other) {
+    pub fn one_of(&self, [first, second]: [&str; 2]) -> Result<(), Stop> {
+        if self.has(first) != self.has(second) {
             return Ok(());
         }
-        let why = format!("Give either --{one} or --{other}");
+        let why = format!("Give either --{first} or --{second}");
         Err(Stop::Usage(why))
     }
 

@@ -1,5 +1,6 @@
-//! All that tools print goes through here, so that text from clients cannot control a terminal, and so that a tool
-//! that has reported a failure ends with 0 only where scripts for Kafka expect that.
+//! Everything that tools print goes through here, so that text from clients cannot control a
+//! terminal. It also remembers failures, so that a tool that has reported one ends with 0 only
+//! where scripts for Kafka expect that.
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,8 +25,9 @@ pub fn control(mut out: impl Write, text: &str) {
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Writes a line that Kafka's tool has on standard output for an error, unless a person reads it there: the same error
-/// follows on standard error. Scripts for Kafka may have a terminal, as from `docker exec -t`.
+/// Writes an error line that Kafka's tool prints on standard output. It is left out if a person is
+/// reading, because the same error follows on standard error. Under Kafka's names it is always
+/// written, since scripts can have a terminal too, as from `docker exec -t`.
 pub fn say_to_scripts(text: &str) {
     if convention::is_kafkas() || !std::io::stdout().is_terminal() {
         say(&secrets::in_message(text));

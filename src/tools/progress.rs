@@ -19,7 +19,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A bar for `total` of `what`. It appears after the first interval.
+    /// A bar for `total` steps, counted as `what`, such as "records". It appears after a short while.
     pub fn new(what: &'static str, total: u64) -> Self {
         let shown = std::io::stderr().is_terminal() && total < u64::MAX;
         Self { what, total, shown, last: Instant::now() }

@@ -5,9 +5,9 @@ use vltava_metadata::features::{FEATURES, FeatureLevel, METADATA_VERSION, Metada
 /// The metadata version of the release named in `text`, which must not be newer than `last`.
 pub fn release(text: &str, last: MetadataVersion) -> Result<MetadataVersion, String> {
     MetadataVersion::from_name(text).filter(|version| *version <= last).ok_or_else(|| {
-        let all: Vec<_> = MetadataVersion::all(last).map(MetadataVersion::name).collect();
-        let all = all.join(", ");
-        format!("Unknown metadata.version '{text}'. Supported metadata.version are: {all}")
+        let names: Vec<_> = MetadataVersion::all(last).map(MetadataVersion::name).collect();
+        let names = names.join(", ");
+        format!("Unknown metadata.version '{text}'. Supported metadata.version are: {names}")
     })
 }
 
@@ -25,15 +25,17 @@ pub fn version_mapping(asked: Option<&str>) -> Result<String, String> {
     Ok(lines.join("\n"))
 }
 
-/// The features that a feature level requires, as the tools print them.
+/// Lists the features that level `level` of the feature `name` requires, as the tools print them.
 pub fn requirements(name: &str, level: i16, known: &FeatureLevel) -> String {
     if known.dependencies.is_empty() {
         return format!("{name}={level} has no dependencies.");
     }
     let mut lines = vec![format!("{name}={level} requires:")];
     for &(needs, least) in known.dependencies {
-        let version = MetadataVersion::from_level(least).filter(|_| needs == METADATA_VERSION);
-        let version = version.map(|version| format!(" ({version})")).unwrap_or_default();
+        let version = match MetadataVersion::from_level(least) {
+            Some(version) if needs == METADATA_VERSION => format!(" ({version})"),
+            _ => String::new(),
+        };
         lines.push(format!("    {needs}={least}{version}"));
     }
     lines.join("\n")

@@ -28,8 +28,9 @@ pub fn parse_datetime(text: &str) -> Option<Millis> {
     calendar::captured(&PATTERN.captures(&java::with_ascii_digits(text))?)
 }
 
-/// A time as people type it: an age such as `15m`, a day or a time with any precision, or milliseconds since 1970.
-/// Smaller numbers than those of 1973 are refused: they are seconds, or ages without a unit.
+/// Parses a time as people type it: an age such as `15m`, a day or a time with any precision, or
+/// milliseconds since 1970. Numbers that would lie before 1973, other than 0, are refused, because
+/// they are probably seconds, or ages without a unit.
 pub fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? ?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?)?$";
@@ -37,7 +38,8 @@ pub fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
     });
     let text = text.trim();
     let time = match text.parse::<Millis>() {
-        Ok(number) => Some(number).filter(|number| matches!(number, 0 | 100_000_000_000..)),
+        Ok(number @ (0 | 100_000_000_000..)) => Some(number),
+        Ok(_) => None,
         Err(_) => vltava_protocol::text::parse_span(text).map(|age| now.saturating_sub(age)),
     };
     Some(time.or_else(|| calendar::captured(&PATTERN.captures(text)?))?.max(0))

@@ -61,13 +61,16 @@ pub async fn interrupted() -> i32 {
     }
 }
 
-/// As [`interrupted`], and also for SIGHUP, unless `nohup` has started the tool. Pending records and offsets can then
-/// be sent. SIGHUP may come twice, so it is not heeded while a tool finishes.
+/// As [`interrupted`], but also returns on SIGHUP, unless `nohup` has started the tool. The tool can
+/// then send its pending records and offsets. SIGHUP may come twice, so while a tool finishes it
+/// should wait only for [`interrupted`].
 pub async fn told_to_end() -> i32 {
     use tokio::signal::unix::{SignalKind, signal};
     const SIGHUP: i32 = 129;
-    let is_heeded = vltava_runtime::system::system().ignores_hangup() == Some(false);
-    let Some(Ok(mut hangup)) = is_heeded.then(|| signal(SignalKind::hangup())) else {
+    if vltava_runtime::system::system().ignores_hangup() != Some(false) {
+        return interrupted().await;
+    }
+    let Ok(mut hangup) = signal(SignalKind::hangup()) else {
         return interrupted().await;
     };
     tokio::select! {
@@ -116,10 +119,12 @@ pub fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
         cells.chain(headers.get(column).map(|header| header.len())).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..headers.len()).map(width).collect();
+
     let line = |cells: &mut dyn Iterator<Item = &str>| {
         let padded = cells.zip(&widths).map(|(cell, width)| format!("{cell:<width$}\t"));
         padded.collect::<String>() + "\n"
     };
+
     let mut text = line(&mut headers.iter().copied());
     for row in rows {
         let cells = Vec::from_iter(row.iter().map(|cell| OnOneLine(cell).to_string()));
@@ -134,9 +139,9 @@ pub fn say_json(items: impl IntoIterator<Item = serde_json::Value>) {
 }
 
 /// The elements that occur more than once.
-pub fn duplicates<T: Ord + Clone>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+pub fn duplicates<T: Ord + Clone>(items: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    all.into_iter().filter(|one| !seen.insert(one.clone())).collect()
+    items.into_iter().filter(|item| !seen.insert(item.clone())).collect()
 }
 
 /// Joins elements with commas and without spaces.
@@ -149,7 +154,8 @@ pub fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-/// The properties given by options that name files, and by options that hold pairs.
+/// Collects the properties from the files that the options `files` name, and then the `name=value`
+/// pairs of the options `options`.
 pub fn properties_given(
     given: &Given,
     files: &[&str],
@@ -195,7 +201,8 @@ pub fn call_timed_out(cluster: &Cluster) -> Exception {
     ClientError::Timeout(why).into()
 }
 
-/// The cluster of an admin tool, given by the options `server` and `--command-config`.
+/// Creates the client of an admin tool. `server` is the name of the option that has the address, and
+/// `--command-config` names the file of properties.
 pub fn admin_cluster(given: &Given, server: &str) -> Result<Cluster, Exception> {
     cluster_with(given, server, "command-config")
 }
@@ -214,15 +221,15 @@ pub fn cluster_of(parsed: &Parsed, file: Option<&str>) -> Result<Cluster, Except
     }
 }
 
-/// The client of brokers or of controllers, with the properties in `file`.
+/// Creates an admin client of brokers or of controllers, with the properties in `file`.
 pub fn admin(
     bootstrap: &str,
-    of_controllers: bool,
+    is_controllers: bool,
     file: Option<&str>,
 ) -> Result<Cluster, Exception> {
     let properties = file.map(properties_of).transpose()?.unwrap_or_default();
     let cluster = cluster(bootstrap, &properties, "adminclient-1")?;
-    Ok(if of_controllers { cluster.of_controllers() } else { cluster })
+    Ok(if is_controllers { cluster.of_controllers() } else { cluster })
 }
 
 /// The cluster behind `bootstrap`, for an admin client with these properties.
@@ -250,11 +257,14 @@ impl IncludeList {
         text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']).to_owned()
     }
 
-    /// As [`IncludeList::new`], for a command that destroys: in a list of plain names a dot is only a dot.
+    /// As [`IncludeList::new`], for a command that deletes: in a list of plain names, a dot matches
+    /// only a dot.
     pub fn of_names(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
         let literal = |part: &str| {
-            let is_plain = part.chars().all(|it| it.is_ascii_alphanumeric() || "._-|".contains(it));
+            let is_plain = part
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "._-|".contains(letter));
             if is_plain { part.replace('.', "\\.") } else { part.to_owned() }
         };
         // Within parentheses a bar does not end an entry of the list.

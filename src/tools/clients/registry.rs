@@ -76,15 +76,15 @@ pub fn is_named(properties: &Properties) -> bool {
     properties.iter().any(|(name, value)| name.ends_with(URL) && !value.is_empty())
 }
 
-/// Those of a client's properties that are for the registry.
-pub(crate) fn its_own(properties: &Properties) -> Properties {
+/// Picks from a client's properties those that are for the registry.
+pub(crate) fn registry_properties(properties: &Properties) -> Properties {
     let is_wanted = |name: &str| has(name) || name.starts_with("config.providers");
     properties.iter().filter(|(name, _)| is_wanted(name)).cloned().collect()
 }
 
 /// A list of addresses without their users and passwords.
 pub(crate) fn without_users(addresses: &str) -> String {
-    list_items(addresses).map(|one| without_user(one).0).collect::<Vec<_>>().join(",")
+    list_items(addresses).map(|address| without_user(address).0).collect::<Vec<_>>().join(",")
 }
 
 /// The prefix of Confluent's class names for a format.
@@ -96,12 +96,13 @@ pub const fn class_prefix(format: Format) -> &'static str {
     }
 }
 
-/// The format of a class of Confluent's whose name has this ending, with or without its package.
+/// Returns the format of one of Confluent's classes, such as `AvroMessageReader`. `ending` is the
+/// part of its name after the format. The package is optional.
 pub fn format_of(class: &str, ending: &str) -> Option<Format> {
     let prefix = class.trim().rsplit('.').next()?.strip_suffix(ending)?;
     [Format::Avro, Format::Protobuf, Format::Json]
         .into_iter()
-        .find(|one| class_prefix(*one) == prefix)
+        .find(|format| class_prefix(*format) == prefix)
 }
 
 /// The exception for a record that cannot be written or read with its schema.
@@ -117,18 +118,21 @@ impl Registry {
                 Some((name.strip_prefix(PREFIX)?.to_owned(), value.clone()))
             })
             .collect_map();
-        let given = authorization(properties)?;
+        let login = authorization(properties)?;
+
         let mut servers = Vec::new();
         for text in list_items(property(properties, URL).unwrap_or(DEFAULT_URL)) {
             let (text, user) = without_user(text);
             let endpoint = Endpoint::new(Url::parse(&text).ok_or_else(no_addresses)?, &tls)?;
-            servers.push((endpoint.for_logins(), given.clone().or(user.as_deref().map(basic))));
+            // A login in the properties wins over one in the address.
+            servers.push((endpoint.for_logins(), login.clone().or(user.as_deref().map(basic))));
         }
         if servers.is_empty() { Err(no_addresses()) } else { Ok(Self { servers }) }
     }
 
-    /// Tries each server in turn until one answers without a server error.
-    async fn round(
+    /// Sends a request to each server in turn, until one answers without a server error. If none
+    /// does, returns the last error, whose status is 0 if the server was not reached.
+    async fn try_each_server(
         &self,
         method: &str,
         target: &str,
@@ -146,16 +150,18 @@ impl Registry {
                 body: body.map(|body| body.to_string().into()),
                 answer_max: ANSWER_BYTES_MAX,
             };
+
             outcome = match endpoint.call(&message, [TIMEOUT, ANSWER_WAIT]).await {
                 Ok(response) => catalog::answer(response.status, &response.body),
-                Err(why) => {
-                    let hint = if why.why.contains("certificate") {
+                Err(error) => {
+                    let hint = if error.why.contains("certificate") {
                         ". Its settings for TLS begin with schema.registry.ssl."
                     } else {
                         ""
                     };
                     let origin = endpoint.url.origin();
-                    let message = format!("the registry at {origin} does not answer: {why}{hint}");
+                    let message =
+                        format!("the registry at {origin} does not answer: {error}{hint}");
                     Err(Refusal { status: 0, message })
                 }
             };
@@ -174,10 +180,11 @@ impl Source for Registry {
         target: &str,
         body: Option<&Value>,
     ) -> Result<Value, Refusal> {
-        // DELETE is not retried: repeating the deletion of the latest version would delete another one.
-        let mut pauses = PAUSES_MS.into_iter().filter(|_| method != "DELETE");
+        // DELETE is not retried: repeating the deletion of the latest version would delete another.
+        let pauses: &[u64] = if method == "DELETE" { &[] } else { &PAUSES_MS };
+        let mut pauses = pauses.iter().copied();
         loop {
-            let outcome = self.round(method, target, body).await;
+            let outcome = self.try_each_server(method, target, body).await;
             match (&outcome, pauses.next()) {
                 (Err(Refusal { status: 500 | 503 | 504, .. }), Some(pause)) => {
                     tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -201,14 +208,21 @@ fn authorization(properties: &Properties) -> Result<Option<String>, String> {
         let value = property(properties, &format!("{PREFIX}{name}")).or(property(properties, name));
         value.map(str::trim).filter(|value| !value.is_empty())
     };
-    for (name, known) in [
+
+    for (name, supported) in [
         ("basic.auth.credentials.source", &["USER_INFO", "URL"][..]),
         ("bearer.auth.credentials.source", &["STATIC_TOKEN"]),
     ] {
-        if let Some(source) = get(name).filter(|source| !known.contains(&&*source.to_uppercase())) {
-            return Err(format!("{name}={source} is not supported: use {}", known.join(" or ")));
+        if let Some(source) =
+            get(name).filter(|source| !supported.contains(&&*source.to_uppercase()))
+        {
+            return Err(format!(
+                "{name}={source} is not supported: use {}",
+                supported.join(" or ")
+            ));
         }
     }
+
     let bearer = get("bearer.auth.token").map(|token| format!("Bearer {token}"));
     Ok(bearer.or(get("basic.auth.user.info").map(basic)))
 }

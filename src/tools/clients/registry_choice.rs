@@ -1,5 +1,7 @@
-//! Chooses the schema registry of a command that names none. An id from another cluster's registry would give records
-//! another meaning, so brokers and registry come from one source, or must not show different cluster ids.
+//! Chooses the schema registry for a command that names none.
+//!
+//! A schema id from another cluster's registry would give records another meaning. So the brokers
+//! and the registry must either be configured together, or not report different cluster ids.
 
 use std::time::Duration;
 
@@ -17,8 +19,11 @@ use vltava_schemas::catalog::Source;
 /// The time in which brokers and registries must tell their cluster.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
-/// Puts the registry before the `own` properties of a formatter or a reader. If these name a registry themselves, it
-/// gets nobody else's login. `client` has the properties for the brokers.
+/// Returns the properties of a formatter or a reader, `own`, preceded by those of the registry that
+/// fits the cluster. `client` has the properties for the brokers.
+///
+/// If `own` names a registry itself, nothing is added, so that this registry is not sent the login
+/// for another one.
 pub fn complete(
     given: &Given,
     client: &Properties,
@@ -28,7 +33,8 @@ pub fn complete(
     if registry::is_named(&own) {
         return Ok(own);
     }
-    let found = match &given.registry {
+
+    let chosen = match &given.registry {
         Some(profile) => {
             let is_used = needs_schemas || given.has("json") || given.has("field");
             if given.is_readdressed && is_used && registry::is_named(profile) {
@@ -39,57 +45,66 @@ pub fn complete(
         }
         None if !needs_schemas => Vec::new(),
         None if registry::is_named(client) && !convention::is_kafkas() => {
-            let found = registry::its_own(client);
-            client_config::accept(found.iter().map(|(name, _)| name));
-            found
+            let chosen = registry::registry_properties(client);
+            client_config::accept(chosen.iter().map(|(name, _)| name));
+            chosen
         }
         None => tool::run(on_this_machine(client, &own))?,
     };
-    Ok([found, own].concat())
+    Ok([chosen, own].concat())
 }
 
+/// Fails if the profile's registry reports another cluster id than the brokers do.
 async fn check_profile(profile: &Properties, client: &Properties) -> Result<(), Exception> {
     match (id_of_registry(profile).await, id_of_brokers(client).await?) {
-        (Some(its), Some(wanted)) if its != wanted => Err(foreign("of the profile")),
+        (Some(registry_id), Some(brokers_id)) if registry_id != brokers_id => {
+            Err(foreign_registry("of the profile"))
+        }
         _ => Ok(()),
     }
 }
 
-/// The properties of the registry of the `vltava dev` that has the brokers of `client`, or none for the default
-/// registry, to which `login` belongs.
+/// Finds the registry on this machine that belongs to the brokers of `client`.
+///
+/// Returns the properties of the registry of a running `vltava dev`, or no properties if the default
+/// address is to be used. `login` is for that default address. Fails if the default registry is
+/// known or likely to belong to another cluster, and no other fits.
 pub async fn on_this_machine(
     client: &Properties,
     login: &Properties,
 ) -> Result<Properties, Exception> {
-    let devs = Vec::from_iter(dev::running().into_iter().filter(|it| it.registry.is_some()));
+    let devs = Vec::from_iter(dev::running().into_iter().filter(|dev| dev.registry.is_some()));
     let has_default_port = |url: &String| url.rsplit(':').next() == DEFAULT_URL.rsplit(':').next();
-    let default_is_dev = devs.iter().filter_map(|it| it.registry.as_ref()).any(has_default_port);
+    let default_is_dev = devs.iter().filter_map(|dev| dev.registry.as_ref()).any(has_default_port);
     // One registry can serve several clusters, and a script for Confluent's tools may rely on that.
     if convention::is_kafkas() && !default_is_dev {
         return Ok(Vec::new());
     }
-    let default = id_of_registry(login).await;
-    if default.is_none() && devs.is_empty() {
+
+    let default_id = id_of_registry(login).await;
+    if default_id.is_none() && devs.is_empty() {
         return Ok(Vec::new());
     }
-    let wanted = id_of_brokers(client).await?;
-    let is_known = wanted.is_some() && default.is_some();
-    if is_known && wanted == default {
+
+    let brokers_id = id_of_brokers(client).await?;
+    let is_known = brokers_id.is_some() && default_id.is_some();
+    if is_known && brokers_id == default_id {
         return Ok(Vec::new());
     }
+
     for profile in devs.iter().filter_map(|dev| Profile::read(&dev.profile).ok()) {
-        if wanted.is_some() && id_of_registry(&profile.of_registry()).await == wanted {
+        if brokers_id.is_some() && id_of_registry(&profile.of_registry()).await == brokers_id {
             return Ok(profile.of_registry());
         }
     }
     if is_known || default_is_dev {
-        Err(foreign(&format!("at {DEFAULT_URL}")))
+        Err(foreign_registry(&format!("at {DEFAULT_URL}")))
     } else {
         Ok(Vec::new())
     }
 }
 
-fn foreign(which: &str) -> Exception {
+fn foreign_registry(which: &str) -> Exception {
     Exception::plain(format!(
         "The schema registry {which} does not show the cluster id of these brokers. Name their registry: in a \
          profile, by the reader's or formatter's property {URL}, or by --registry for 'vltava schemas'."
@@ -110,5 +125,5 @@ async fn id_of_brokers(client: &Properties) -> Result<Option<String>, Exception>
     client.retain(|(name, _)| STARTS.iter().any(|start| name.starts_with(start)));
     let config = ClientConfig::new(Client::Admin, &client)?;
     let mut cluster = config.cluster(config.connection("adminclient-1"), ANSWER_MAX);
-    Ok(cluster.metadata(Some(&[]), false).await.ok().and_then(|found| found.cluster_id))
+    Ok(cluster.metadata(Some(&[]), false).await.ok().and_then(|metadata| metadata.cluster_id))
 }

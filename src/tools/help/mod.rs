@@ -156,8 +156,8 @@ impl Program {
     pub fn verbs(&self) -> impl Iterator<Item = &'static str> {
         let arguments = self.arguments.iter().filter_map(|(form, _)| form.split(' ').next());
         let forms = self.forms.iter().filter_map(|form| form.name.split(' ').nth(2));
-        let all = self.commands.iter().map(|command| command.name).chain(forms).chain(arguments);
-        all.filter(|word| word.starts_with(char::is_lowercase))
+        let words = self.commands.iter().map(|command| command.name).chain(forms).chain(arguments);
+        words.filter(|word| word.starts_with(char::is_lowercase))
     }
 
     /// The long options of the command and of all its sub-commands.
@@ -168,7 +168,8 @@ impl Program {
 
     fn all_sections(&self) -> impl Iterator<Item = Section> {
         let general = if self.is_joptsimple { GENERAL_JOPTSIMPLE } else { GENERAL };
-        self.sections.iter().copied().chain(self.address().map(|_| PROFILE)).chain([general])
+        let profile = if self.address().is_some() { Some(PROFILE) } else { None };
+        self.sections.iter().copied().chain(profile).chain([general])
     }
 
     /// The option with the address that the command connects to, and the property of a profile that stands for it.
@@ -189,9 +190,10 @@ impl Program {
             Some((_, new)) => format!(" Use {new} instead."),
             None => did_you_mean(&long, self.all_options().flat_map(Opt::flags)),
         };
-        // A password may be joined to a letter.
+
+        // Of an unknown short option show only the letter, since a password may be joined to it.
         let is_letter = meant.is_empty() && !typed.starts_with("--");
-        let typed = typed.get(..2).filter(|_| is_letter).unwrap_or(typed);
+        let typed = if is_letter { typed.get(..2).unwrap_or(typed) } else { typed };
         format!("There is no option {typed}.{meant}")
     }
 
@@ -209,16 +211,19 @@ impl Program {
         self.all_options().find(|option| option.name() == name)
     }
 
-    /// Each required option alone, and each required group.
+    /// Lists what a command line must have. Each entry is either one required option, or a group
+    /// of options of which one is required.
     pub(crate) fn requirements(&self) -> Vec<Vec<&'static Opt>> {
-        let mut all: Vec<Vec<&Opt>> = Vec::new();
+        let mut requirements: Vec<Vec<&Opt>> = Vec::new();
         for option in self.all_options().filter(|option| option.is_required) {
-            match all.iter_mut().find(|one| option.group.is_some() && one[0].group == option.group)
+            match requirements
+                .iter_mut()
+                .find(|choices| option.group.is_some() && choices[0].group == option.group)
             {
                 Some(group) => group.push(option),
-                None => all.push(vec![option]),
+                None => requirements.push(vec![option]),
             }
         }
-        all
+        requirements
     }
 }

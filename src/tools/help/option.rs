@@ -20,7 +20,7 @@ pub struct Opt {
     pub(super) text: &'static str,
     /// Whether this option must be given, or one of its group.
     pub(crate) is_required: bool,
-    /// A name that it shares with the options that it excludes.
+    /// The name of a group of options that exclude each other.
     pub(crate) group: Option<&'static str>,
     pub(crate) is_newer: bool,
     /// The property of a profile that stands for this option, if the option has no `-b`.
@@ -58,7 +58,8 @@ impl Opt {
         self.at_most_one(group).required()
     }
 
-    /// The option came after another with the same beginning, which keeps its abbreviations.
+    /// Marks an option that was added after another with the same beginning. The older option keeps
+    /// its abbreviations.
     pub(crate) const fn newer(self) -> Self {
         Self { is_newer: true, ..self }
     }
@@ -68,7 +69,8 @@ impl Opt {
         Self { in_profile: Some(key), ..self }
     }
 
-    /// The command does something else without this address, so only the command line may name a cluster.
+    /// Marks an address without which the command does something else. Only the command line may
+    /// then name a cluster, not a variable.
     pub const fn ignores_variables(self) -> Self {
         Self { ignores_variables: true, ..self }
     }

@@ -29,16 +29,16 @@ impl Help<'_> {
         self.parent.into_iter().chain([self.program])
     }
 
-    /// The form of a command line, with the options that it must have.
+    /// Returns the `usage:` line, with the required options. Alternatives appear as `(--a | --b)`.
     pub fn usage(&self) -> String {
         let mut parts = Vec::new();
         for program in self.path() {
             parts.push(program.name.to_owned());
             for choices in program.requirements() {
                 let last = choices.len() - 1;
-                parts.extend(choices.iter().enumerate().map(|(at, option)| {
+                parts.extend(choices.iter().enumerate().map(|(index, option)| {
                     let option = option.with_value(&format!("--{}", option.name()));
-                    match (at == 0, at == last) {
+                    match (index == 0, index == last) {
                         (true, true) => option,
                         (true, false) => format!("({option} |"),
                         (false, false) => format!("{option} |"),
@@ -46,11 +46,17 @@ impl Help<'_> {
                     }
                 }));
             }
-            if program.sections.iter().flat_map(|(_, all)| *all).any(|one| !one.is_required) {
+            if program
+                .sections
+                .iter()
+                .flat_map(|(_, options)| *options)
+                .any(|option| !option.is_required)
+            {
                 parts.push("[OPTIONS]".to_owned());
             }
         }
-        let commands: Vec<_> = self.program.commands.iter().map(|one| one.name).collect();
+
+        let commands: Vec<_> = self.program.commands.iter().map(|command| command.name).collect();
         if !commands.is_empty() {
             parts.push(format!("{{{}}} ...", commands.join(",")));
         } else if !self.program.operands.is_empty() {
@@ -72,17 +78,19 @@ impl Help<'_> {
     /// The sub-commands, the arguments, and the options by task, each list with its title.
     pub fn lists(&self) -> Vec<(&'static str, Entries)> {
         let Program { commands, arguments, .. } = self.program;
-        let commands = commands.iter().map(|one| (one.name.to_owned(), one.purpose)).collect();
+        let commands =
+            commands.iter().map(|command| (command.name.to_owned(), command.purpose)).collect();
         let arguments = arguments.iter().map(|&(form, text)| (form.to_owned(), text)).collect();
-        let entry = |one: &Opt| (one.with_value(&one.title().replace('/', ", ")), one.text);
+        let entry =
+            |option: &Opt| (option.with_value(&option.title().replace('/', ", ")), option.text);
         let sections = self.program.all_sections();
         let mut lists: Vec<(_, Entries)> = vec![("Commands", commands), ("Arguments", arguments)];
-        lists.extend(sections.map(|(title, all)| (title, all.iter().map(entry).collect())));
+        lists.extend(sections.map(|(title, options)| (title, options.iter().map(entry).collect())));
         lists.retain(|(_, entries)| !entries.is_empty());
         lists
     }
 
-    /// The options alone. Scripts cut an error message off at the header.
+    /// Formats the lists and the notes, which is all of the help after the examples.
     fn body(&self) -> String {
         let mut text = String::new();
         for (title, entries) in self.lists() {
@@ -114,7 +122,8 @@ impl fmt::Display for Help<'_> {
     }
 }
 
-/// Joins `parts` after `start`, in lines that fit. `mark` ends each line but the last.
+/// Joins `parts` with spaces after `start`, in lines of at most [`COLUMNS`]. Later lines are
+/// indented by `indent`, and `mark` ends each line but the last.
 fn wrap<'a>(
     start: &str,
     mut parts: impl Iterator<Item = &'a str>,

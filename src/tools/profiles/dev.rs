@@ -14,7 +14,7 @@ use super::{BROKERS, file, variable};
 use crate::clients::registry;
 use vltava_protocol::text::OnOneLine;
 
-/// The beginnings of the comments with what is no property of clients.
+/// The prefixes of the comments that hold facts about the cluster which are no client properties.
 const STATUS: &str = "# status: ";
 const FOLDER: &str = "# folder: ";
 const DATA: &str = "# data: ";
@@ -22,7 +22,7 @@ const DATA: &str = "# data: ";
 /// A cluster of `vltava dev`.
 #[derive(Clone, Debug)]
 pub struct Dev {
-    /// Its brokers.
+    /// The addresses of its brokers, separated by commas.
     pub brokers: String,
     /// The monitoring address of a single node.
     pub status: Option<String>,
@@ -52,41 +52,50 @@ impl Dev {
 
     /// Its brokers and its folder, for people.
     pub(super) fn name(&self) -> String {
-        let folder = self.folder.as_ref().map(|it| format!(", started in {}", it.display()));
+        let folder =
+            self.folder.as_ref().map(|folder| format!(", started in {}", folder.display()));
         format!("{}{}", self.brokers, folder.unwrap_or_default())
     }
 }
 
-fn entries() -> Option<PathBuf> {
+/// The folder in which each cluster has its profile.
+fn profiles_folder() -> Option<PathBuf> {
     Some(file::folder().ok()?.with_file_name("dev"))
 }
 
-/// Offers the cluster in the directory `data` with these client properties, until the process ends. `status` is the
-/// monitoring address of a single node. None if the file cannot be written.
+/// Publishes a profile with these client `properties` for the cluster in the directory `data`, and
+/// keeps it locked until the process ends. `status` is the monitoring address of a single node.
+/// Returns `None` if the file cannot be written.
 pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> {
-    let entries = entries()?;
-    std::fs::create_dir_all(&entries).ok()?;
-    for gone in all().iter().filter(|it| !it.is_running && !it.has_data && it.folder.is_some()) {
+    let folder = profiles_folder()?;
+    std::fs::create_dir_all(&folder).ok()?;
+    for gone in
+        read_all().iter().filter(|dev| !dev.is_running && !dev.has_data && dev.folder.is_some())
+    {
         // A file that stays is ignored.
         let _ = std::fs::remove_file(&gone.profile);
     }
+
     let data = data.canonicalize().ok()?;
     let mut hasher = DefaultHasher::new();
     data.hash(&mut hasher);
-    let path = entries.join(format!("{:016x}.new", hasher.finish()));
-    let mut text = status.map(|it| format!("{STATUS}{it}\n")).unwrap_or_default();
-    for (start, folder) in [(FOLDER, std::env::current_dir().ok()?), (DATA, data)] {
-        text += &format!("{start}{}\n", OnOneLine(&folder.to_string_lossy()));
+    let path = folder.join(format!("{:016x}.new", hasher.finish()));
+    let mut text = status.map(|address| format!("{STATUS}{address}\n")).unwrap_or_default();
+    for (start, directory) in [(FOLDER, std::env::current_dir().ok()?), (DATA, data)] {
+        text += &format!("{start}{}\n", OnOneLine(&directory.to_string_lossy()));
     }
+
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).ok()?;
     file.try_lock().ok()?;
     text += properties;
     file.write_all(text.as_bytes()).ok()?;
+
     // Tools see the file only when it is whole and locked.
     std::fs::rename(&path, path.with_extension("properties")).ok()?;
+    // Keep the file open, and so locked, for the life of the process.
     std::mem::forget(file);
-    offer_to_earlier_tools(&entries.with_extension("properties"), &text);
+    offer_to_earlier_tools(&folder.with_extension("properties"), &text);
     Some(())
 }
 
@@ -100,52 +109,64 @@ fn offer_to_earlier_tools(path: &Path, text: &str) -> Option<()> {
     Some(())
 }
 
-fn all() -> Vec<Dev> {
+/// Reads the profiles of all clusters, running or not.
+fn read_all() -> Vec<Dev> {
     // The results of unit tests must not depend on what their user runs beside them.
-    let Some(entries) = entries().filter(|_| !cfg!(test)) else { return Vec::new() };
-    let files = std::fs::read_dir(&entries)
+    if cfg!(test) {
+        return Vec::new();
+    }
+    let Some(folder) = profiles_folder() else { return Vec::new() };
+
+    let files = std::fs::read_dir(&folder)
         .into_iter()
         .flatten()
         .flatten()
-        .map(|it| it.path())
-        .filter(|path| path.extension().is_some_and(|it| it == "properties"));
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "properties"));
     // A cluster of 0.3.0 has only the file beside the folder.
-    let earlier = Dev::read(entries.with_extension("properties")).filter(|it| it.folder.is_none());
-    let mut all = Vec::from_iter(files.filter_map(Dev::read).chain(earlier));
-    all.sort_by_key(Dev::name);
-    all
+    let earlier = Dev::read(folder.with_extension("properties")).filter(|dev| dev.folder.is_none());
+    let mut devs = Vec::from_iter(files.filter_map(Dev::read).chain(earlier));
+    devs.sort_by_key(Dev::name);
+    devs
 }
 
 /// The clusters that run.
 pub fn running() -> Vec<Dev> {
-    all().into_iter().filter(|dev| dev.is_running).collect()
+    read_all().into_iter().filter(|dev| dev.is_running).collect()
 }
 
 /// The clusters that were started in the working directory, or else in the nearest folder above it that has any.
-pub(super) fn of_project() -> Vec<Dev> {
-    let all = all();
+pub(super) fn in_project() -> Vec<Dev> {
+    let devs = read_all();
     let home = variable("HOME").map(PathBuf::from).unwrap_or_default();
-    let of_folder = |folder: &Path| {
+    let working_directory = std::env::current_dir().unwrap_or_default();
+    for folder in working_directory.ancestors() {
         // A first try in the home directory does not make all that is below it one project.
-        let counts = |dev: &&Dev| dev.is_running || (dev.has_data && !home.starts_with(folder));
-        let here = all.iter().filter(|dev| dev.folder.as_deref() == Some(folder));
-        Vec::from_iter(here.filter(counts).cloned())
-    };
-    let here = std::env::current_dir().unwrap_or_default();
-    here.ancestors().map(of_folder).find(|found| !found.is_empty()).unwrap_or_default()
+        let started_here: Vec<_> = devs
+            .iter()
+            .filter(|dev| dev.folder.as_deref() == Some(folder))
+            .filter(|dev| dev.is_running || (dev.has_data && !home.starts_with(folder)))
+            .cloned()
+            .collect();
+        if !started_here.is_empty() {
+            return started_here;
+        }
+    }
+    Vec::new()
 }
 
-/// The cluster of this project, or else the only one; none if none runs.
+/// Returns the running cluster of this project, or else the only one that runs. Returns `None` if
+/// no cluster runs.
 ///
 /// # Errors
 /// Any choice would be a guess.
 pub fn meant() -> Result<Option<Dev>, String> {
     let running = running();
-    let project = of_project();
+    let project = in_project();
     let choices = if project.is_empty() { &running } else { &project };
     let why = match Vec::from_iter(choices.iter().filter(|dev| dev.is_running))[..] {
         _ if running.is_empty() => return Ok(None),
-        [one] => return Ok(Some(one.clone())),
+        [only] => return Ok(Some(only.clone())),
         [] => "The 'vltava dev' of this folder does not run. Start it, or name another cluster",
         _ => "Several clusters of 'vltava dev' run. Name the one that you mean",
     };

@@ -36,16 +36,18 @@ impl Profile {
 
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
         let path = file.display().to_string();
-        let found = std::fs::metadata(file).map_err(|error| format!("{path}: {error}"))?;
-        let mode = found.permissions().mode();
+        let metadata = std::fs::metadata(file).map_err(|error| format!("{path}: {error}"))?;
+        let mode = metadata.permissions().mode();
         let bytes = user_file::read(file).map_err(|thrown| thrown.message)?;
         let properties = parse_properties(&bytes).map_err(|why| format!("{path}, {why}"))?;
         let profile = Self { path, properties };
-        let Err((at, why)) = profile.check(mode & 0o077 == 0) else {
+
+        // The file is private if neither the group nor others have any permission.
+        let Err((index, why)) = profile.check(mode & 0o077 == 0) else {
             client_config::accept(profile.properties.iter().map(|(name, _)| name));
             return Ok(profile);
         };
-        Err(match at.and_then(|at| first_lines(&bytes).get(at).copied()) {
+        Err(match index.and_then(|index| first_lines(&bytes).get(index).copied()) {
             Some(line) => format!("{}, line {line}: {why}", profile.path),
             None => format!("{}: {why}", profile.path),
         })
@@ -53,40 +55,46 @@ impl Profile {
 
     /// The properties for a client of the registry.
     pub fn of_registry(&self) -> Properties {
-        registry::its_own(&self.properties)
+        registry::registry_properties(&self.properties)
     }
 
-    /// The error has the index of the wrong property, if one is to blame.
+    /// Checks each property, and that TLS and the login can be set up. Secrets are refused unless
+    /// the file `is_private`. The error has the index of the property to blame, if there is one.
     pub fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
-        let all = &self.properties;
-        let has_references = property(all, "config.providers").is_some();
-        for (at, (name, value)) in all.iter().enumerate() {
+        let properties = &self.properties;
+        let has_references = property(properties, "config.providers").is_some();
+        for (index, (name, value)) in properties.iter().enumerate() {
             let value = value.trim();
-            let is_open = has_references && value.contains("${");
-            let is_reference = is_open && value.starts_with("${") && value.ends_with('}');
-            let why = if let Err(why) = check_setting(name, value, is_open) {
+            let has_reference = has_references && value.contains("${");
+            let is_reference = has_reference && value.starts_with("${") && value.ends_with('}');
+            let why = if let Err(why) = check_setting(name, value, has_reference) {
                 why
-            } else if all[..at].iter().any(|(other, old)| other == name && old.trim() != value) {
+            } else if properties[..index]
+                .iter()
+                .any(|(other, old)| other == name && old.trim() != value)
+            {
                 format!("{name} has another value in an earlier line")
             } else if !is_private && !is_reference && is_secret(name, value) {
                 format!("{name} is a secret, and others may read the file: chmod 600 {}", self.path)
             } else {
                 continue;
             };
-            return Err((Some(at), why));
+            return Err((Some(index), why));
         }
+
+        // References are resolved only when the profile is used.
         if has_references {
             return Ok(());
         }
-        client_config::check_security(all).map_err(|why| {
+        client_config::check_security(properties).map_err(|why| {
             // The message begins with the setting to blame, or speaks of JAAS.
             let text =
                 format!("{why} {}", if why.contains("JAAS") { "sasl.jaas.config" } else { "" });
-            let named = all
+            let named = properties
                 .iter()
                 .enumerate()
-                .filter_map(|(at, (name, _))| Some((text.find(name.as_str())?, at)));
-            (named.min().map(|(_, at)| at), why)
+                .filter_map(|(index, (name, _))| Some((text.find(name.as_str())?, index)));
+            (named.min().map(|(_, index)| index), why)
         })
     }
 }
@@ -106,7 +114,10 @@ pub fn choice() -> Result<PathBuf, String> {
 /// The name in that file.
 pub fn in_use() -> Option<String> {
     // The results of unit tests must not depend on their user's choice.
-    let name = std::fs::read_to_string(choice().ok().filter(|_| !cfg!(test))?).ok()?;
+    if cfg!(test) {
+        return None;
+    }
+    let name = std::fs::read_to_string(choice().ok()?).ok()?;
     Some(name.trim().to_owned())
 }
 
@@ -123,15 +134,16 @@ pub fn names() -> Vec<String> {
 fn missing(name: &str) -> String {
     let names = names();
     let folder = folder().unwrap_or_default();
-    let found = if names.is_empty() { format!("no file NAME{ENDING}") } else { names.join(", ") };
+    let contents =
+        if names.is_empty() { format!("no file NAME{ENDING}") } else { names.join(", ") };
     format!(
-        "there is no profile '{name}': {} has {found}. 'vltava profiles create' makes one",
+        "there is no profile '{name}': {} has {contents}. 'vltava profiles create' makes one",
         folder.display()
     )
 }
 
-/// Checks one setting. A value that `is_open` has a reference, and is checked when it is used.
-fn check_setting(name: &str, value: &str, is_open: bool) -> Result<(), String> {
+/// Checks one setting. A value that has a reference is checked only when it is used.
+fn check_setting(name: &str, value: &str, has_reference: bool) -> Result<(), String> {
     let is_known = registry::has(name) || client_config::is_known(name);
     // Any other text may be a piece of a password that has lost its line.
     let is_name = name.contains('.')
@@ -149,7 +161,7 @@ fn check_setting(name: &str, value: &str, is_open: bool) -> Result<(), String> {
             "this is not a setting such as {BROKERS}=HOST:PORT. If it continues the line before, end that with \\"
         )),
         _ if client_config::has_swallowed(name, value) => Err(client_config::swallowed(name)),
-        _ if is_open => Ok(()),
+        _ if has_reference => Ok(()),
         _ if registry::has(name) => registry::check(name, value),
         _ => client_config::check_value(name, value),
     }
@@ -175,14 +187,15 @@ fn first_lines(bytes: &[u8]) -> Vec<usize> {
     let text = encoding::decode_lossy(bytes).replace("\r\n", "\n");
     let mut numbers = Vec::new();
     let mut continues = false;
-    for (at, line) in text.split(['\n', '\r']).enumerate() {
+    for (index, line) in text.split(['\n', '\r']).enumerate() {
         let line = line.trim_start_matches([' ', '\t', '\u{c}']);
         if !continues {
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
-            numbers.push(at + 1);
+            numbers.push(index + 1);
         }
+        // An odd number of backslashes at the end continues the property in the next line.
         continues = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
     }
     numbers

@@ -86,8 +86,12 @@ pub(crate) trait Line {
     fn add(&mut self, name: &'static str, value: String);
 }
 
-/// Adds the cluster of `--profile` or of the variables to a line. `verb` is its sub-command or first argument. Returns
-/// the profile's properties for the registry; none without a profile.
+/// Adds to `line` the address and the client properties of the cluster that it is meant for.
+///
+/// The cluster comes from `--profile`. If the line names no cluster at all, it comes from the
+/// variables, or else from `vltava profiles use`, or else from a running `vltava dev`. `verb` is the
+/// line's sub-command or first argument. Returns the profile's properties for the schema registry,
+/// or `None` if no profile is used.
 pub(crate) fn complete(
     program: &Program,
     verb: &str,
@@ -95,22 +99,23 @@ pub(crate) fn complete(
 ) -> Result<Option<Properties>, String> {
     let Some((option, key)) = program.address() else { return Ok(None) };
     let has_address = has_address(program, option, line);
-    NAMED.get_or_init(|| naming(line));
+    NAMED.get_or_init(|| naming_options(line));
+
     let mut is_remembered = false;
     let name = match line.get("profile").as_deref() {
         Some([_, _, ..]) => return Err("--profile is given twice".to_owned()),
-        Some(_) if !has_address && properties_name(key, program, line) => {
+        Some(_) if !has_address && properties_may_have(key, program, line) => {
             return Err(format!("--profile excludes other properties that may have {key}"));
         }
         Some(names) => names.concat(),
         None if has_address || option.ignores_variables => return Ok(None),
         None => match [PROFILE_VARIABLE, BROKERS_VARIABLE].map(variable) {
-            _ if properties_name(key, program, line) => return Ok(None),
+            _ if properties_may_have(key, program, line) => return Ok(None),
             // A file with other brokers does not get the registry of the default cluster.
-            [None, None] if properties_name(BROKERS, program, line) => return Ok(None),
+            [None, None] if properties_may_have(BROKERS, program, line) => return Ok(None),
             [None, None] if works_alone(option, line) => return Ok(None),
             [None, None] => match file::in_use() {
-                None => return complete_with_dev(program, (option, key), line),
+                None => return complete_with_dev(program, option, key, line),
                 // A choice that somebody has made in a terminal must not redirect a script for Kafka.
                 Some(_) if convention::is_kafkas() => return Ok(None),
                 Some(name) => {
@@ -136,26 +141,33 @@ pub(crate) fn complete(
             [None, Some(_)] => return Ok(None),
         },
     };
+
     let profile = Profile::load(&name)?;
     if !has_address {
         let missing = || format!("{}: the profile has no {key}", profile.path);
         let address = property(&profile.properties, key).ok_or_else(missing)?;
         line.add(option.name(), address.trim().to_owned());
     }
+
     let address = line.get(option.name()).or_else(|| line.get("bootstrap-controller"));
     let address = registry::without_users(&address.unwrap_or_default().join(","));
     if is_remembered || !only_reads(program, verb, line) {
         complain(&format!("Using the profile {name}: {}\n", secrets::in_address(&address)));
     }
+
+    // A file of properties in the line takes the place of the profile's, so logins are not mixed.
     if files(program, line).next().is_none() {
         line.add("command-config", profile.path.clone());
     }
     Ok(Some(profile.of_registry()))
 }
 
+/// Adds the cluster of a running `vltava dev` to `line`, if there is one. `option` is the command's
+/// address option, and `key` the property that has its value.
 fn complete_with_dev(
     program: &Program,
-    (option, key): (&'static Opt, &str),
+    option: &'static Opt,
+    key: &str,
     line: &mut impl Line,
 ) -> Result<Option<Properties>, String> {
     let Some(dev) = dev::meant()? else { return Ok(None) };
@@ -176,9 +188,11 @@ fn check_project(name: &str) -> Result<(), String> {
     let brokers = property(&profile.properties, BROKERS).unwrap_or_default();
     let brokers = brokers.replace("localhost", "127.0.0.1");
     let is_same = |dev: &dev::Dev| {
-        brokers.split(',').any(|one| dev.brokers.split(',').any(|it| it == one.trim()))
+        brokers
+            .split(',')
+            .any(|broker| dev.brokers.split(',').any(|dev_broker| dev_broker == broker.trim()))
     };
-    let project = dev::of_project();
+    let project = dev::in_project();
     match project.first() {
         Some(dev) if !project.iter().any(is_same) => Err(format!(
             "The profile {name} is in use, but this is the folder of a 'vltava dev'. Add --profile {name} or -b {}, \
@@ -193,19 +207,21 @@ fn check_project(name: &str) -> Result<(), String> {
 fn works_alone(address: &Opt, line: &impl Line) -> bool {
     let is_optional = !address.is_required && address.group.is_none();
     line.get("validate-regex").is_some()
-        || (is_optional && line.get("list").and(line.get("to")).is_some())
+        || (is_optional && line.get("list").is_some() && line.get("to").is_some())
 }
 
-/// Whether a stray word may be the cluster that was meant, in a line that would get another one.
+/// Whether a stray `word` may be the address or profile that the user meant, in a line that names no
+/// cluster and would therefore get another one.
 pub(crate) fn may_name_cluster(program: &Program, line: &impl Line, word: &str) -> bool {
-    let is_open = program.address().is_some_and(|(it, _)| !has_address(program, it, line));
-    let is_address = word.split(',').all(|it| Address::parse(it).is_ok());
-    is_open
+    let lacks_address =
+        program.address().is_some_and(|(option, _)| !has_address(program, option, line));
+    let is_address = word.split(',').all(|entry| Address::parse(entry).is_ok());
+    lacks_address
         && line.get("profile").is_none()
-        && (is_address || file::names().iter().any(|it| it == word))
+        && (is_address || file::names().iter().any(|name| name == word))
 }
 
-fn naming(line: &impl Line) -> String {
+fn naming_options(line: &impl Line) -> String {
     let option = |name| Some(format!(" --{name} {}", quoted(line.get(name)?.last()?)));
     ["profile", "bootstrap-server", "command-config"].into_iter().filter_map(option).collect()
 }
@@ -219,12 +235,14 @@ pub fn as_named() -> &'static str {
 fn has_address(program: &Program, option: &Opt, line: &impl Line) -> bool {
     let is_rival = |other: &&Opt| option.group.is_some() && other.group == option.group;
     let mut rivals = program.all_options().filter(is_rival);
-    line.get(option.name()).is_some() || rivals.any(|one| line.get(one.name()).is_some())
+    line.get(option.name()).is_some() || rivals.any(|rival| line.get(rival.name()).is_some())
 }
 
 /// Whether the command needs a cluster, and the completed line has none.
 pub(crate) fn lacks_cluster(program: &Program, line: &impl Line) -> bool {
-    program.address().is_some_and(|(it, _)| it.is_required && !has_address(program, it, line))
+    program
+        .address()
+        .is_some_and(|(option, _)| option.is_required && !has_address(program, option, line))
 }
 
 /// Whether a variable or `vltava profiles use` names a cluster.
@@ -236,7 +254,7 @@ pub fn is_chosen() -> bool {
 /// The trimmed value of a variable of the environment. An empty one counts as unset.
 pub fn variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.to_string_lossy().trim().to_owned();
-    Some(value).filter(|value| !value.is_empty())
+    if value.is_empty() { None } else { Some(value) }
 }
 
 /// The files of client properties in the line.
@@ -246,26 +264,29 @@ fn files<'a>(program: &Program, line: &'a impl Line) -> impl Iterator<Item = &'a
     FILES.into_iter().chain(older.map(Opt::name)).filter_map(|name| line.get(name)).flatten()
 }
 
-/// Whether the client properties in the line may have `key`. A pipe may: it can be read only once.
-fn properties_name(key: &str, program: &Program, line: &impl Line) -> bool {
+/// Whether the client properties in the line may have `key`. A pipe counts as having it, because
+/// it can be read only once and so cannot be inspected here.
+fn properties_may_have(key: &str, program: &Program, line: &impl Line) -> bool {
     let is_in_file = |path: &str| match std::fs::metadata(Path::new(path)) {
-        Ok(found) if !found.is_file() && !found.is_dir() => true,
+        Ok(metadata) if !metadata.is_file() && !metadata.is_dir() => true,
         // The tool reports a file that cannot be read.
         _ => user_file::read(path).is_ok_and(|bytes| {
-            vltava_config::parse_properties(&bytes).is_ok_and(|all| property(&all, key).is_some())
+            vltava_config::parse_properties(&bytes)
+                .is_ok_and(|properties| property(&properties, key).is_some())
         }),
     };
     let pairs: Vec<_> = PAIRS.into_iter().filter_map(|name| line.get(name)).flatten().collect();
     property(&tool::properties_in(&pairs), key).is_some() || files(program, line).any(is_in_file)
 }
 
+/// Whether the command is known to change nothing in the cluster.
 fn only_reads(program: &Program, verb: &str, line: &impl Line) -> bool {
     // In `undo history`, the argument is the name of a topic.
-    let is_verb = program.name == verb || program.verbs().any(|it| it == verb);
+    let is_verb = program.name == verb || program.verbs().any(|known_verb| known_verb == verb);
     let reads = READING_TOOLS.contains(&program.name)
         || (is_verb && READING_VERBS.contains(&verb))
         || READING_OPTIONS.iter().any(|name| line.get(name).is_some());
     let commits = program.name == "vltava console-consumer"
-        && (line.get("group").is_some() || properties_name("group.id", program, line));
+        && (line.get("group").is_some() || properties_may_have("group.id", program, line));
     reads && !commits && line.get("execute").is_none()
 }

@@ -19,7 +19,7 @@ pub async fn ongoing(cluster: &mut Cluster) -> Result<BTreeMap<TopicPartition, M
     Ok(partitions::reassignments(cluster, TIMEOUT_MS).await?.into_iter().collect_map())
 }
 
-/// Requests new replicas for partitions. None cancels a reassignment.
+/// Requests new replicas for partitions. A target of `None` cancels that partition's reassignment.
 pub async fn reassign(
     cluster: &mut Cluster,
     targets: Vec<(&TopicPartition, Option<Vec<NodeId>>)>,

@@ -10,7 +10,6 @@ use vltava_client::admin::Checked;
 use vltava_client::admin::partitions::Moving;
 use vltava_client::admin::settings::{self, BROKER, TOPIC, alter_request, change};
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
@@ -29,15 +28,19 @@ pub fn moves(
     current: &Assignment,
     proposed: &Assignment,
 ) -> Moves {
-    let split = |(partition, moving): (&TopicPartition, &Moving)| {
+    let mut moves = Moves::new();
+    for (partition, moving) in ongoing {
         let adding: BTreeSet<_> = moving.adding.iter().copied().collect();
-        let all = moving.replicas.iter().copied();
-        (partition.clone(), (all.filter(|node| !adding.contains(node)).collect(), adding))
-    };
-    let mut moves: Moves = ongoing.iter().map(split).collect_map();
+        let sources =
+            moving.replicas.iter().copied().filter(|node| !adding.contains(node)).collect();
+        moves.insert(partition.clone(), (sources, adding));
+    }
+
     for (partition, target) in proposed {
-        let now = || current.get(partition).into_iter().flatten().copied().collect();
-        let sources = moves.remove(partition).map_or_else(now, |(sources, _)| sources);
+        let sources = match moves.remove(partition) {
+            Some((sources, _)) => sources,
+            None => current.get(partition).into_iter().flatten().copied().collect(),
+        };
         let coming = target.iter().filter(|node| !sources.contains(node)).copied().collect();
         moves.insert(partition.clone(), (sources, coming));
     }
@@ -59,6 +62,7 @@ pub async fn between_brokers(
         followers.extend(coming.iter().map(throttled));
         brokers.extend(sources.iter().chain(coming).copied());
     }
+
     let mut changes = Vec::new();
     for (topic, (leaders, followers)) in topics {
         let values = [(LEADERS, Some(joined(leaders))), (FOLLOWERS, Some(joined(followers)))];
@@ -89,6 +93,7 @@ pub async fn clear(cluster: &mut Cluster, assignment: &Assignment) -> Result<(),
     let list = joined(&brokers);
     say(&format!("Clearing broker-level throttles on broker{ending} {list}\n"));
     clear_brokers(cluster, &brokers).await?;
+
     let topics: BTreeSet<_> = assignment.keys().map(|partition| partition.topic.as_str()).collect();
     let ending = plural(topics.len());
     let list = joined(&topics);
@@ -111,9 +116,9 @@ pub async fn with_lists(
     cluster: &mut Cluster,
     topics: &[String],
 ) -> Result<Vec<String>, ClientError> {
-    let mut found = settings::of_topics(cluster, topics, &[LEADERS, FOLLOWERS]).await?;
-    found.retain(|_, lists| lists.values().any(|list| !matches!(list.as_str(), "" | "*")));
-    Ok(found.into_keys().collect())
+    let mut lists_by_topic = settings::of_topics(cluster, topics, &[LEADERS, FOLLOWERS]).await?;
+    lists_by_topic.retain(|_, lists| lists.values().any(|list| !matches!(list.as_str(), "" | "*")));
+    Ok(lists_by_topic.into_keys().collect())
 }
 
 /// The changes that remove the lists of throttled replicas from topics.
@@ -131,6 +136,7 @@ async fn alter(
     let by_brokers = !cluster.is_of_controllers();
     let (brokers, others): (Vec<_>, Vec<_>) =
         resources.into_iter().partition(|resource| by_brokers && resource.resource_type == BROKER);
+
     let mut down = Vec::new();
     for resource in brokers {
         let id: NodeId = resource.resource_name.parse().unwrap_or_default();
@@ -144,6 +150,7 @@ async fn alter(
             Err(_) => down.push(id),
         }
     }
+
     if !down.is_empty() {
         let ending = plural(down.len());
         let list = joined(down);
@@ -151,6 +158,7 @@ async fn alter(
             "Warning: cannot change the throttles of broker{ending} {list}: no answer.\n"
         ));
     }
+
     if others.is_empty() {
         Ok(())
     } else {

@@ -12,12 +12,12 @@ use vltava_config::keys::{Fallback, Kind};
 
 /// Fails to compile unless the table has `name` with one of these types and, for numbers and booleans, a default.
 const fn assert_key(name: &str, kinds: &[Kind]) {
-    let mut at = 0;
-    while !is_same(KEYS[at].name, name) {
-        at += 1;
-        assert!(at < KEYS.len(), "there is no such key");
+    let mut index = 0;
+    while !is_same(KEYS[index].name, name) {
+        index += 1;
+        assert!(index < KEYS.len(), "there is no such key");
     }
-    let key = &KEYS[at];
+    let key = &KEYS[index];
     let mut kind = 0;
     while key.kind as u8 != kinds[kind] as u8 {
         kind += 1;
@@ -30,11 +30,11 @@ const fn assert_key(name: &str, kinds: &[Kind]) {
 const fn is_same(left: &str, right: &str) -> bool {
     let left = left.as_bytes();
     let right = right.as_bytes();
-    let mut at = 0;
-    while at < left.len() && at < right.len() && left[at] == right[at] {
-        at += 1;
+    let mut index = 0;
+    while index < left.len() && index < right.len() && left[index] == right[index] {
+        index += 1;
     }
-    at == left.len() && at == right.len()
+    index == left.len() && index == right.len()
 }
 
 macro_rules! accessors {

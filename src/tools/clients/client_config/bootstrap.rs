@@ -14,29 +14,32 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 /// Kafka ignores an entry's protocol prefix. Here a TLS or SASL prefix is refused unless `security.protocol` is set:
 /// the user must not mistake the connection for a secure one.
 pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<String>, String> {
-    // A comma in a password has cut it into several entries.
+    // Do not repeat the entry: a comma in a password may have cut it into several entries.
     if entries.iter().any(|entry| entry.contains('@')) {
         return Err(
             "Invalid url in bootstrap.servers: a login belongs in sasl.jaas.config".to_owned()
         );
     }
-    let parse = |entry: &String| {
-        let Address { protocol: scheme, host, port } =
-            Address::parse(entry).map_err(|why| match why {
-                BadAddress::Form => format!("Invalid url in bootstrap.servers: {entry}"),
-                BadAddress::Port => format!("Invalid port in bootstrap.servers: {entry}"),
-            })?;
-        if protocol == Choice::Default && security::is_secure(scheme) {
-            return Err(format!(
-                "Invalid url in bootstrap.servers: {entry}: set {}, which is PLAINTEXT otherwise",
-                security::PROTOCOL
-            ));
-        }
-        // Java treats a missing host as localhost.
-        let host = if host.is_empty() { "localhost" } else { host };
-        Ok(host_port(host, port))
-    };
-    entries.iter().map(parse).collect()
+
+    entries.iter().map(|entry| parse_entry(entry, protocol)).collect()
+}
+
+fn parse_entry(entry: &str, protocol: Choice) -> Result<String, String> {
+    let Address { protocol: scheme, host, port } =
+        Address::parse(entry).map_err(|why| match why {
+            BadAddress::Form => format!("Invalid url in bootstrap.servers: {entry}"),
+            BadAddress::Port => format!("Invalid port in bootstrap.servers: {entry}"),
+        })?;
+    if protocol == Choice::Default && security::is_secure(scheme) {
+        return Err(format!(
+            "Invalid url in bootstrap.servers: {entry}: set {}, which is PLAINTEXT otherwise",
+            security::PROTOCOL
+        ));
+    }
+
+    // Java treats a missing host as localhost.
+    let host = if host.is_empty() { "localhost" } else { host };
+    Ok(host_port(host, port))
 }
 
 /// Whether the host of `host:port` resolves.
@@ -49,10 +52,10 @@ pub(super) fn look_up(address: &str) -> bool {
 pub(super) fn resolve(
     addresses: &[String],
     time_limit: Duration,
-    mut is_known: impl FnMut(&str) -> bool,
+    mut resolves: impl FnMut(&str) -> bool,
 ) -> Result<(), String> {
     let start = Instant::now();
-    while !addresses.iter().any(|address| is_known(address)) {
+    while !addresses.iter().any(|address| resolves(address)) {
         if start.elapsed() < time_limit {
             std::thread::sleep(LOOKUP_PAUSE);
             continue;

@@ -51,8 +51,6 @@ pub enum Client {
     ShareConsumer = 8,
 }
 
-impl Client {}
-
 /// The effect of a setting in the tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
@@ -86,6 +84,7 @@ impl Key {
         let kind = if is_built_in { Kind::String } else { self.kind };
         parse_value(self.name, kind, self.validator, text)
     }
+
     fn default_value(&self) -> Option<Value> {
         match self.default {
             Fallback::Value(text) => {
@@ -131,6 +130,7 @@ impl ClientConfig {
         }
         let given = with_references_resolved(properties)?;
         let protocol = security::check(&given)?;
+
         let mut config = Self {
             client,
             values: BTreeMap::new(),
@@ -142,17 +142,18 @@ impl ClientConfig {
         let is_protected =
             protocol != Choice::Default && protocol != Choice::Given(SecurityProtocol::Plaintext);
         config.is_protected = is_protected;
-        let mut without_effect = Vec::new();
+
         // Settings of other clients come first: where a name is in the table twice, the client's own row counts.
-        let (own, foreign): (Vec<&Key>, Vec<&Key>) =
+        let (own_keys, other_keys): (Vec<&Key>, Vec<&Key>) =
             KEYS.iter().partition(|key| key.clients & client as u8 != 0);
-        for key in foreign {
+        for key in other_keys {
             config.set(key, key.default_value());
         }
-        for key in own {
+        let mut without_effect = Vec::new();
+        for key in own_keys {
             // Kafka's tools override the serializer and deserializer classes without checking them.
             let is_replaced = key.effect == Effect::SetByTool && key.kind == Kind::Class;
-            let text = given.get(key.name).filter(|_| !is_replaced);
+            let text = if is_replaced { None } else { given.get(key.name) };
             let Some(text) = text else {
                 config.set(key, key.default_value());
                 continue;
@@ -171,10 +172,13 @@ impl ClientConfig {
             config.given.insert(key.name);
             config.set(key, Some(value));
         }
+
         config.bootstrap = config.read_bootstrap(protocol)?;
-        let own = |name: &str| given.get(name).filter(|_| security::OWN.contains(&name)).cloned();
-        let setting =
-            |name: &str| config.values.get(name).map(Value::to_string).or_else(|| own(name));
+        let setting = |name: &str| match config.values.get(name) {
+            Some(value) => Some(value.to_string()),
+            None if security::OWN.contains(&name) => given.get(name).cloned(),
+            None => None,
+        };
         config.security = security::load(protocol, &setting).map_err(Exception::plain)?;
         bootstrap::resolve(
             &config.bootstrap,
@@ -182,6 +186,7 @@ impl ClientConfig {
             bootstrap::look_up,
         )
         .map_err(Exception::plain)?;
+
         let unknown =
             given.iter().filter(|(name, _)| !is_known(name) && !TOLD.lock().contains(*name));
         let unknown = Vec::from_iter(unknown.map(|(name, value)| shown_name(name, value)));
@@ -191,28 +196,22 @@ impl ClientConfig {
     }
 
     fn set(&mut self, key: &Key, value: Option<Value>) {
-        match value {
-            Some(value) => drop(self.values.insert(key.name, value)),
-            None => drop(self.values.remove(key.name)),
+        if let Some(value) = value {
+            self.values.insert(key.name, value);
+        } else {
+            self.values.remove(key.name);
         }
     }
 
     fn read_bootstrap(&self, protocol: Choice) -> Result<Vec<String>, Exception> {
-        let thrown = match self.bootstrap_servers() {
-            [] if self.client == Client::Admin => config_exception(
-                "You must set either bootstrap.servers or bootstrap.controllers".to_owned(),
-            ),
-            [] => {
-                return Err(config_exception(
-                    "The setting \"bootstrap.servers\" is required.".to_owned(),
-                ));
+        let addresses = match self.bootstrap_servers() {
+            [] if self.client == Client::Admin => {
+                Err("You must set either bootstrap.servers or bootstrap.controllers".to_owned())
             }
-            servers => match bootstrap::addresses(servers, protocol) {
-                Ok(addresses) => return Ok(addresses),
-                Err(message) => config_exception(message),
-            },
+            [] => Err("The setting \"bootstrap.servers\" is required.".to_owned()),
+            servers => bootstrap::addresses(servers, protocol),
         };
-        Err(thrown)
+        addresses.map_err(config_exception)
     }
 
     /// Whether a file or an option has set `name`.
@@ -224,7 +223,7 @@ impl ClientConfig {
     pub fn connection(&self, client_id: &str) -> vltava_client::Settings {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         // Unless a size is configured, the operating system sizes the socket buffers, which it does well.
-        let goal = |name: &str, bytes: i32| {
+        let buffer_size = |name: &str, bytes: i32| {
             u32::try_from(bytes).ok().filter(|bytes| *bytes > 0 && self.is_given(name))
         };
         vltava_client::Settings {
@@ -232,8 +231,8 @@ impl ClientConfig {
             request_timeout_ms: ms(self.request_timeout()),
             connect_timeout_ms: ms(self.socket_connection_setup_timeout()),
             buffers: Buffers {
-                send: goal("send.buffer.bytes", self.send_buffer_bytes()),
-                receive: goal("receive.buffer.bytes", self.receive_buffer_bytes()),
+                send: buffer_size("send.buffer.bytes", self.send_buffer_bytes()),
+                receive: buffer_size("receive.buffer.bytes", self.receive_buffer_bytes()),
             },
             route: Route { security: self.security.clone(), ..Route::default() },
             ..vltava_client::Settings::default()
@@ -258,14 +257,14 @@ impl ClientConfig {
 
     /// The cluster connection of an admin client.
     pub(crate) fn admin_cluster(&self, client_id: &str) -> Result<Cluster, Exception> {
-        let call = self.default_api_timeout();
-        let request = self.request_timeout();
-        if call < request && self.is_given("default.api.timeout.ms") {
+        let call_timeout = self.default_api_timeout();
+        let request_timeout = self.request_timeout();
+        if call_timeout < request_timeout && self.is_given("default.api.timeout.ms") {
             let why =
                 "default.api.timeout.ms leaves no time for one request of request.timeout.ms.";
             return Err(config_exception(why.to_owned()));
         }
-        Ok(self.cluster(self.connection(client_id), call.max(request)))
+        Ok(self.cluster(self.connection(client_id), call_timeout.max(request_timeout)))
     }
 }
 
@@ -273,15 +272,18 @@ impl ClientConfig {
 fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: bool) -> String {
     let reason = error.to_string();
     let reason = reason.strip_prefix(address).unwrap_or(&reason).trim_start_matches(": ");
-    let is_open = matches!(error, ClientError::Disconnected(_)) && !reason.contains("refused");
+    let was_cut_off = matches!(error, ClientError::Disconnected(_)) && !reason.contains("refused");
     let cause = match node {
-        _ if is_open && is_protected => "Check that security.protocol is that of this listener.",
-        _ if is_open => {
+        _ if was_cut_off && is_protected => {
+            "Check that security.protocol is that of this listener."
+        }
+        _ if was_cut_off => {
             "If this port needs TLS or a login, use a profile or --command-config with security.protocol."
         }
         ..0 => "Check the address, and that the broker runs.",
         _ => "The broker is down, or its advertised.listeners cannot be reached from here.",
     };
+
     if crate::convention::is_kafkas() {
         // Scripts that wait for a broker look for these words.
         return format!(
@@ -303,12 +305,12 @@ pub(crate) fn is_known(name: &str) -> bool {
 /// show a password.
 pub(crate) fn has_swallowed(name: &str, value: &str) -> bool {
     let is_free_text =
-        [".jaas.config", ".password", ".info", ".key"].iter().any(|it| name.ends_with(it));
+        [".jaas.config", ".password", ".info", ".key"].iter().any(|ending| name.ends_with(ending));
     let has = |other: &str| other.contains('.') && value.contains(&format!("{other}="));
     !is_free_text && (KEYS.iter().any(|key| has(key.name)) || has("basic.auth.user.info"))
 }
 
-/// The error for such a value.
+/// The error for a value of which [`has_swallowed`] is true.
 pub(crate) fn swallowed(name: &str) -> String {
     format!("the value of {name} has another setting in it: remove the \\ at the end of its line")
 }
@@ -321,8 +323,7 @@ pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
     }
     // The value is not repeated: a wrong address may have a password.
     let entries: Vec<_> = text.split(',').map(|entry| entry.trim().to_owned()).collect();
-    let found = bootstrap::addresses(&entries, Choice::Given(SecurityProtocol::Plaintext));
-    found
+    bootstrap::addresses(&entries, Choice::Given(SecurityProtocol::Plaintext))
         .map(drop)
         .map_err(|_| format!("{name} takes HOST:PORT, or several with commas between them"))
 }
@@ -336,7 +337,11 @@ pub(crate) fn check_security(properties: &Properties) -> Result<(), String> {
             return given.get(name).cloned();
         };
         let parse = |text: &String| key.parse(text).ok();
-        given.get(name).and_then(parse).or_else(|| key.default_value()).map(|it| it.to_string())
+        given
+            .get(name)
+            .and_then(parse)
+            .or_else(|| key.default_value())
+            .map(|value| value.to_string())
     };
     security::load(protocol, &setting).map(drop)
 }
@@ -364,6 +369,7 @@ pub(super) fn with_references_resolved(
     Ok(given)
 }
 
+/// The name of an unknown property for a warning, unless it may be a piece of a secret.
 fn shown_name<'a>(name: &'a str, value: &str) -> &'a str {
     if crate::secrets::is_setting(name, value) { name } else { vltava_protocol::events::HIDDEN }
 }

@@ -34,10 +34,12 @@ pub(super) enum Choice {
 
 /// Whether a protocol of this name, in any case, needs TLS or SASL.
 pub(super) fn is_secure(name: &str) -> bool {
-    SecurityProtocol::from_name(name).is_some_and(|found| found != SecurityProtocol::Plaintext)
+    SecurityProtocol::from_name(name)
+        .is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
 }
 
-/// Checks the settings that were given.
+/// Returns the security protocol that `given` chooses. Fails if it has TLS or SASL settings but no
+/// protocol, except under Kafka's names, where that is only a warning.
 pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exception> {
     let keys = || KEYS.iter().filter(|key| key.effect == Effect::Security);
     if let Some(protocol) = given.get(PROTOCOL) {
@@ -45,19 +47,19 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
             parse_value(key.name, key.kind, key.validator, protocol).map_err(config_exception)?;
         }
         let protocol = protocol.trim();
-        let found = SecurityProtocol::from_name(protocol);
-        return found
+        return SecurityProtocol::from_name(protocol)
             .map(Choice::Given)
             .ok_or_else(|| invalid(PROTOCOL, protocol, "There is no such protocol."));
     }
+
     // An unparsable value also counts as a request for security.
-    let asks = |key: &&Key| {
+    let asks_for_security = |key: &&Key| {
         given.get(key.name).is_some_and(|text| {
             let value = parse_value(key.name, key.kind, key.validator, text);
             !text.trim().is_empty() && !value.is_ok_and(|value| key.is_default(&value))
         })
     };
-    match keys().find(asks) {
+    match keys().find(asks_for_security) {
         Some(key) if crate::convention::is_kafkas() => {
             super::warn_once(
                 &[key.name],
@@ -84,6 +86,7 @@ pub(super) fn load(
     if protocol.has_tls() {
         security.tls = Some(Arc::new(tls::Client::load(setting)?));
     }
+
     if protocol.has_sasl() && msk::is_asked(setting) {
         security.login = Some(Arc::new(Identity::default().login(setting, None)?));
     } else if protocol.has_sasl() {
