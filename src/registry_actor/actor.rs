@@ -31,13 +31,17 @@ const BACKOFF: Backoff = Backoff::new(25, 250);
 /// compaction would keep.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs the registry actor once `admission` says that the broker serves: old metadata may lack the schemas topic.
+/// Runs the registry actor for ever: it reads the schemas topic, repairs it, and carries out changes.
+///
+/// Reading begins only when somebody uses the registry, and when `admission` says that the broker
+/// serves, because until then its metadata may be too old to have the schemas topic.
 pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
     let store = &context.schemas;
     let has_listener = context.config.load().schema_registry_listener().is_some();
     if has_listener {
         store.request_catch_up();
     }
+
     let reading = async {
         let is_wanted = store
             .catch_up_requests
@@ -45,16 +49,17 @@ pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission
             .wait_for(|catch_up_requests| *catch_up_requests > 0)
             .await
             .is_ok();
-        if is_wanted && admission.wait_for(|now| *now == Admission::Serve).await.is_ok() {
+        if is_wanted && admission.wait_for(|state| *state == Admission::Serve).await.is_ok() {
             tokio::join!(reader::follow(&context), reader::serve_catch_up_requests(&context));
         }
     };
+
     let pool = topic::pool(&context);
     let changes = Rc::new(Changes {
         context: context.clone(),
         writer: Mutex::default(),
         pool,
-        asked: Cell::new(None),
+        checked_leader: Cell::new(None),
     });
     // A broker without a registry listener repairs nothing: another registry may be writing the schemas topic.
     let repairing = async {
@@ -71,17 +76,21 @@ struct Changes {
     writer: Mutex<Writer>,
     pool: Pool,
     /// The last leader whose software was checked, and whether it runs Vltava.
-    asked: Cell<Option<(Place, bool)>>,
+    checked_leader: Cell<Option<(Place, bool)>>,
 }
 
 impl Changes {
+    /// Runs each queued change in a task of its own, at most [`JOBS_MAX`] at a time. A change is
+    /// dropped once nobody waits for its answer.
     async fn take_jobs(self: Rc<Self>) {
-        let (mut queue, mut running) = (self.context.schemas.queue.lock().await, JoinSet::new());
+        let mut queue = self.context.schemas.queue.lock().await;
+        let mut running = JoinSet::new();
         while let Some(Job { call, may_forward, mut reply }) = queue.recv().await {
             while running.try_join_next().is_some() {}
             if running.len() >= JOBS_MAX {
                 running.join_next().await;
             }
+
             let changes = self.clone();
             running.spawn_local(async move {
                 let written = tokio::select! {
@@ -94,7 +103,8 @@ impl Changes {
         }
     }
 
-    /// Retries a registry change until it has a result, and waits until this broker's registry state includes it.
+    /// Retries a registry change until it has a result, and waits until this broker's registry state
+    /// includes it. Without `may_forward` it makes only one attempt, and only at this broker.
     async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
         let store = &self.context.schemas;
         let deadline = Instant::now() + CHANGE_MAX;
@@ -103,26 +113,30 @@ impl Changes {
         let mut was_uncertain = false;
         let mut backoff = BACKOFF;
         loop {
-            let late = || Err(Failure::uncertain(ErrorCode::RequestTimedOut));
-            let attempt = timeout_at(deadline, self.attempt(call, may_forward)).await;
-            let failure = match attempt.unwrap_or_else(|_| late()) {
+            let attempt = timeout_at(deadline, self.attempt(call, may_forward))
+                .await
+                .unwrap_or_else(|_| Err(Failure::uncertain(ErrorCode::RequestTimedOut)));
+            let failure = match attempt {
                 Ok((answer, end)) => {
-                    let topic = Place::of(&self.context).map(|place| place.id.topic_id);
+                    let topic = Place::find(&self.context).map(|place| place.id.topic_id);
                     // The change is committed, even if this broker is too slow to read it back.
                     let _ = timeout(CATCH_UP_MAX, store.reach(topic, end)).await;
                     return Ok((answer, end));
                 }
                 Err(failure) => failure,
             };
+
             was_uncertain |= failure.is_uncertain;
-            let may_pass = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
-            if !may_forward || !may_pass || Instant::now() + 2 * backoff.delay() >= deadline {
+            let may_retry = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
+            if !may_forward || !may_retry || Instant::now() + 2 * backoff.delay() >= deadline {
                 return Err(Failure { is_uncertain: was_uncertain, ..failure });
             }
             sleep(backoff.next_delay()).await;
         }
     }
 
+    /// Makes one attempt at a change. It is written here if this broker leads the schemas topic, and
+    /// otherwise sent to the leader if `may_forward` allows that.
     async fn attempt(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
         let context = &self.context;
         let store = &self.context.schemas;
@@ -130,7 +144,8 @@ impl Changes {
             let why = "this broker cannot read the schemas topic";
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
         }
-        if may_forward && Place::of(context).is_none() {
+
+        if may_forward && Place::find(context).is_none() {
             // Only a change that will be written creates the schemas topic: a restore from backup needs the name free.
             match work_out(call, context, Arc::default()).await {
                 Ok(outcome) if outcome.records.is_empty() => return Ok((outcome.answer, 0)),
@@ -138,17 +153,22 @@ impl Changes {
                 Ok(_) => topic::create(context).await?,
             }
         }
-        match Place::of(context) {
+
+        match Place::find(context) {
             Some(place) if place.leader == context.node_id => self.write(place, call).await,
             Some(place) if may_forward => {
                 self.check_software(place).await?;
                 // A heavy change gets its own connection: the leader responds in order, so it would delay others on the
                 // shared one.
-                let own = call.is_heavy.load(Ordering::Relaxed).then(|| topic::pool(context));
+                let own_pool = if call.is_heavy.load(Ordering::Relaxed) {
+                    Some(topic::pool(context))
+                } else {
+                    None
+                };
                 let change = envelope::change(call);
                 let send = async |leader: &Connection| leader.send(&change, 0).await;
                 envelope::written(
-                    place.ask(context, own.as_ref().unwrap_or(&self.pool), send).await,
+                    place.ask(context, own_pool.as_ref().unwrap_or(&self.pool), send).await,
                 )
             }
             _ => Err(ErrorCode::NotLeaderOrFollower.into()),
@@ -175,14 +195,14 @@ impl Changes {
 
     /// Refuses to forward a change to an Apache Kafka broker, which would close the connection and log an error.
     async fn check_software(&self, place: Place) -> Result<(), ApiError> {
-        let is_vltava = match self.asked.get() {
-            Some((known, is_vltava)) if known == place => is_vltava,
+        let is_vltava = match self.checked_leader.get() {
+            Some((checked, is_vltava)) if checked == place => is_vltava,
             _ => {
                 let ask = async |leader: &Connection| identity::is_vltava(leader).await;
                 place.ask(&self.context, &self.pool, ask).await?
             }
         };
-        self.asked.set(Some((place, is_vltava)));
+        self.checked_leader.set(Some((place, is_vltava)));
         if is_vltava {
             return Ok(());
         }
@@ -200,8 +220,9 @@ impl Changes {
             sleep(REPAIR_EVERY).await;
             let is_due =
                 context.schemas.is_ready() && context.schemas.loaded().state.needs_repairs();
-            if let Some(place) =
-                Place::of(context).filter(|it| is_due && it.leader == context.node_id)
+            if let Some(place) = Place::find(context)
+                && is_due
+                && place.leader == context.node_id
             {
                 let repairing = async { self.writer.lock().await.prepare(context, place).await };
                 // A repair that fails or times out is retried in the next iteration.

@@ -31,8 +31,12 @@ pub(crate) fn undecided() -> Answer {
 }
 
 impl<'a> Asker<'a> {
-    /// None unless the policy decides about `caller`: it does not for super users.
-    pub(crate) fn of(context: &'a Context, caller: &'a Caller, client_id: &'a str) -> Option<Self> {
+    /// Returns `None` unless a policy decides about `caller`. It does not for super users.
+    pub(crate) fn new(
+        context: &'a Context,
+        caller: &'a Caller,
+        client_id: &'a str,
+    ) -> Option<Self> {
         let policy = context.policy.as_ref()?;
         if context.authorizer.as_ref()?.is_super_user(caller.principal.as_str()) {
             return None;
@@ -54,7 +58,7 @@ impl<'a> Asker<'a> {
         self.policy.ask(self.key(&question), &question, || opa::input(&sender, &question))
     }
 
-    /// The decision, if it is at hand. Otherwise `call` notes that it is needed.
+    /// Returns the policy's decision if it is at hand. Otherwise `call` notes that it is needed.
     pub(crate) fn known(&self, call: &Asked, action: Action<'_>) -> Option<Rule<'static>> {
         let Action { operation, resource_type, name } = action;
         let mut verdicts = call.verdicts.lock();
@@ -64,9 +68,10 @@ impl<'a> Asker<'a> {
     }
 }
 
-/// Gets the decisions that earlier attempts have lacked. Returns whether there were any.
+/// Asks the policy for the decisions that earlier attempts have lacked. Returns whether there were
+/// any, in which case the request must be evaluated again.
 pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, Answer> {
-    let Some(asker) = Asker::of(context, &call.caller, CLIENT_ID) else { return Ok(false) };
+    let Some(asker) = Asker::new(context, &call.caller, CLIENT_ID) else { return Ok(false) };
     let lacking: Vec<_> = {
         let verdicts = call.verdicts.lock();
         verdicts
@@ -75,11 +80,12 @@ pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, 
             .map(|(key, _)| key.clone())
             .collect()
     };
-    for some in lacking.chunks(AT_ONCE) {
-        let asked = some.iter().map(|(operation, resource_type, name)| {
+
+    for batch in lacking.chunks(AT_ONCE) {
+        let asked = batch.iter().map(|(operation, resource_type, name)| {
             asker.ask(Action { operation: *operation, resource_type: *resource_type, name })
         });
-        for (key, verdict) in some.iter().zip(asked.collect::<Vec<_>>()) {
+        for (key, verdict) in batch.iter().zip(asked.collect::<Vec<_>>()) {
             let Some(rule) = verdict.await else {
                 asker.policy.count(None);
                 return Err(undecided());

@@ -48,12 +48,13 @@ pub(crate) async fn work<T: Send + 'static>(
     work: impl FnOnce(&Job) -> T + Send + 'static,
 ) -> Option<T> {
     let client = Client::new(&caller.principal, Some(CLIENT_ID));
-    let now = &context.clock;
-    let owed_ms = context.quotas.owed(Kind::Request, client, now.monotonic());
+    let clock = &context.clock;
+    let owed_ms = context.quotas.owed(Kind::Request, client, clock.monotonic());
     if owed_ms > 0 {
-        context.quotas.throttled(Kind::Request, client, owed_ms, now.monotonic());
+        context.quotas.throttled(Kind::Request, client, owed_ms, clock.monotonic());
         sleep(Duration::from_millis(owed_ms.unsigned_abs())).await;
     }
+
     let principal = caller.principal.clone();
     let node = context.clone();
     let metered = move |job: &Job| {
@@ -68,6 +69,7 @@ pub(crate) async fn work<T: Send + 'static>(
 }
 
 /// Evaluates the request against the given registry state, within the caller's share of the resources.
+/// It is evaluated again as long as it has lacked decisions of the policy.
 pub(crate) async fn work_out(
     call: &Arc<Asked>,
     context: &Arc<Context>,

@@ -69,6 +69,7 @@ fn decide(call: &Asked, context: &Context, state: &State, effort: Effort<'_>) ->
     outcome
 }
 
+/// The answer of a broker that has not read the schemas topic to its end.
 fn behind() -> Answer {
     let why = "This broker cannot catch up with the schemas topic right now: try again, or ask another broker";
     Answer::error(50002, why)
@@ -101,7 +102,7 @@ impl Registry {
     /// Whether this broker has a registry listener, or the cluster has the schemas topic.
     pub fn is_used(&self) -> bool {
         let has_listener = self.0.config.load().schema_registry_listener().is_some();
-        has_listener || topic::Place::of(&self.0).is_some()
+        has_listener || topic::Place::find(&self.0).is_some()
     }
 
     /// The registry's state with all changes committed so far. None if catching up takes too long.
@@ -151,6 +152,7 @@ impl Registry {
         answer
     }
 
+    /// Answers a request that changes nothing, from this broker's state. The error is an answer too.
     async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
         let store = &self.0.schemas;
         let before = match store.whole() {
@@ -161,17 +163,21 @@ impl Registry {
         if !outcome.is_miss {
             return Ok(outcome.answer);
         }
+
         // Catches up first, because clients treat "not found" as final.
         let latest = store.latest().await.ok_or_else(behind)?;
-        match latest {
-            now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
-            now => Ok(work_out(call, &self.0, now).await?.answer),
+        if Arc::ptr_eq(&latest, &before) {
+            return Ok(outcome.answer);
         }
+        Ok(work_out(call, &self.0, latest).await?.answer)
     }
 
+    /// Answers a request that may change the registry, by handing it to the actor. A successful
+    /// change is recorded in the cluster's history. The error is an answer too.
     async fn change(&self, call: Arc<Asked>) -> Result<Answer, Answer> {
         let store = &self.0.schemas;
-        // Each producer registers its schema when it starts. That needs no writer, and works without a leader.
+        // Each producer registers its schema when it starts. If the registry has it already, that
+        // needs no writer, and works without a leader.
         if call.request.method == "POST" {
             let is_current = store.catch_up().await;
             if let Some(loaded) = store.whole() {
@@ -181,13 +187,16 @@ impl Registry {
                 }
             }
         }
+
         let busy =
             || Answer::error(50002, "Too many changes are waiting for the registry: try again");
+        // Wait for the user's turn, so that one user has only one change with the writer at a time.
         let mut place = store.changes.empty(&effort::share(&call.caller, &self.0).user);
         place.wait_for(1).await;
         let written =
             store.submit(call.clone(), true).ok_or_else(busy)?.await.map_err(|_| broken())?;
         let (answer, _) = written.map_err(|failure| failure.answer())?;
+
         if answer.status < 300 {
             let Request { method, target, .. } = &call.request;
             let path = target.split('?').next().unwrap_or_default();
@@ -204,31 +213,37 @@ impl Registry {
         let config = self.0.config.load();
         let protocol = config.security_protocol(&config.inter_broker_listener_name());
         // True if the connection has the caller's identity already: without an envelope Kafka nodes serve it too.
-        let is_same = caller.principal == Principal::anonymous()
+        let has_same_identity = caller.principal == Principal::anonymous()
             && self.0.authorizer.is_none()
             && self.0.audit.is_none()
             && protocol.is_some_and(|protocol| !protocol.has_sasl() && !protocol.has_tls());
+
         let settings = Settings {
             client_id,
             connect_timeout_ms: 4_000,
             request_timeout_ms: 40_000,
             route: self.0.schemas.route.clone(),
-            acts_for: (!is_same).then(|| Arc::new(envelope::acting_for(caller))),
+            acts_for: if has_same_identity {
+                None
+            } else {
+                Some(Arc::new(envelope::acting_for(caller)))
+            },
             ..Settings::default()
         };
         let address = topic::address_of(&self.0, self.0.node_id).unwrap_or_default();
         Cluster::new(&address, settings, CLUSTER_TIMEOUT)
     }
 
-    /// The metrics, under the names that the usual exporter uses for Confluent's registry. None while the registry is
-    /// not used.
+    /// The metrics, under the names that the usual exporter uses for Confluent's registry. The list is
+    /// empty while the registry is not used.
     pub fn families(&self) -> Vec<Family> {
         let store = &self.0.schemas;
         let counts = &self.0.schemas.counts;
         if *store.catch_up_requests.borrow() == 0 {
             return Vec::new();
         }
-        let leads = topic::Place::of(&self.0).is_some_and(|place| place.leader == self.0.node_id);
+
+        let leads = topic::Place::find(&self.0).is_some_and(|place| place.leader == self.0.node_id);
         let role = f64::from(u8::from(leads));
         let loaded = store.loaded();
         let subjects = loaded.state.subject_count();

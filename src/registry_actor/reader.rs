@@ -48,13 +48,13 @@ pub(crate) async fn follow(context: &Arc<Context>) {
     let pool = topic::pool(context);
     let mut backoff = BACKOFF;
     loop {
-        let place = Place::of(context);
-        let Some(known) = place else {
+        let place = Place::find(context);
+        let Some(present) = place else {
             context.schemas.reset(None, 0);
             Place::changed(context, None).await;
             continue;
         };
-        let Err(error) = step(context, &pool, known).await else {
+        let Err(error) = read_once(context, &pool, present).await else {
             backoff.reset();
             continue;
         };
@@ -74,19 +74,23 @@ async fn back_off(context: &Context, place: Option<Place>, backoff: &mut Backoff
 }
 
 /// Reads once from the schemas topic, and applies the records to the state.
-async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), ApiError> {
+async fn read_once(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), ApiError> {
     let store = &context.schemas;
     let topic = Some(place.id.topic_id);
     let before = store.loaded();
+
     let restart = async || offset(context, pool, place, EARLIEST).await.map(Read::OutOfRange);
-    let read = match (before.topic == topic, place.leader == context.node_id) {
-        (false, _) => restart().await?,
-        (true, true) => match read_here(context, place, before.next).await {
+    let read = if before.topic != topic {
+        restart().await?
+    } else if place.leader == context.node_id {
+        match read_here(context, place, before.next).await {
             Err(error) if error.code == ErrorCode::OffsetOutOfRange => restart().await?,
             batches => Read::Batches(batches?),
-        },
-        (true, false) => Leader { context, pool, place }.read(before.next).await?,
+        }
+    } else {
+        Leader { context, pool, place }.read(before.next).await?
     };
+
     let loaded = match read {
         Read::Batches(batches) if batches.is_empty() => return Ok(()),
         Read::Batches(batches) => {
@@ -106,6 +110,7 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
     Ok(())
 }
 
+/// Applies the records of `batches` to `loaded`. An unreadable record is counted and skipped.
 fn apply(context: &Context, mut loaded: Loaded, batches: &[u8]) -> Result<Loaded, RecordsError> {
     internal_topic::each_record::<()>(batches, &mut loaded.next, UNPACKED_BYTES_MAX, |record| {
         let key = record.key.unwrap_or_default();
@@ -130,20 +135,22 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
     if from > view.log_end_offset() {
         return Err(ErrorCode::OffsetOutOfRange.into());
     }
+
     let reading = move || {
-        let found = view.read(from, READ_BYTES as usize, true, end).map_err(|error| match error
+        let slice = view.read(from, READ_BYTES as usize, true, end).map_err(|error| match error
             .code()
         {
             ErrorCode::CorruptMessage => replica.report_damage(from, &error),
             code => code,
         })?;
-        found.to_vec().map_err(|_| ErrorCode::KafkaStorageError)
+        slice.to_vec().map_err(|_| ErrorCode::KafkaStorageError)
     };
     let batches = if from < end {
         spawn_blocking(reading).await.unwrap_or(Err(ErrorCode::UnknownServerError))?
     } else {
         Vec::new()
     };
+
     if batches.is_empty() {
         // The timeout picks up records from ordinary producers, which send no notification.
         let _ = timeout(Duration::from_millis(WAIT_MS.into()), context.schemas.appended.notified())
@@ -179,7 +186,7 @@ impl Leader<'_> {
         let config = self.context.config.load_full();
         let begun = Instant::now();
         let wanted = [(self.target(config.schema_registry_topic()), from)];
-        let read = only(
+        let read = only_result(
             internal_topic::read(self, &wanted, (READ_BYTES, i32::MAX), WAIT_MS.into()).await,
         )?;
         if read == Read::Batches(Bytes::new()) {
@@ -190,7 +197,7 @@ impl Leader<'_> {
 }
 
 /// Extracts the result for the schemas topic's only partition from a response's per-partition results.
-fn only<T>(mut results: Results<T>) -> Result<T, ApiError> {
+fn only_result<T>(mut results: Results<T>) -> Result<T, ApiError> {
     let (_, result) = results.pop().ok_or(ErrorCode::UnknownServerError)?;
     result.map_err(|error| ApiError { message: Some(error.to_string()), code: error.into() })
 }
@@ -216,13 +223,17 @@ async fn offset(
             _ => Err(ErrorCode::OffsetNotAvailable.into()),
         };
     }
+
     let leader = Leader { context, pool, place };
     let config = context.config.load_full();
     let wanted = [leader.target(config.schema_registry_topic())];
-    only(internal_topic::offsets(&leader, &wanted, timestamp).await)
+    only_result(internal_topic::offsets(&leader, &wanted, timestamp).await)
 }
 
 /// Serves requests to catch up with the end of the schemas topic, for ever.
+///
+/// Requests are numbered. One round asks the leader for the end offset, waits until the state has
+/// reached it, and then marks as fulfilled all requests that were made before it asked.
 pub(crate) async fn serve_catch_up_requests(context: &Context) {
     let store = &context.schemas;
     let pool = topic::pool(context);
@@ -230,12 +241,14 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
     let mut catch_up_requests = store.catch_up_requests.subscribe();
     loop {
         let fulfilled = *store.fulfilled.borrow();
-        let Ok(request_catch_up) =
+        let Ok(request) =
             catch_up_requests.wait_for(|last| *last > fulfilled).await.map(|last| *last)
         else {
             return;
         };
-        let (place, asked_at) = (Place::of(context), Instant::now());
+
+        let place = Place::find(context);
+        let asked_at = Instant::now();
         let end = match place {
             Some(place) => offset(context, &pool, place, LATEST).await,
             None => Ok(0),
@@ -245,11 +258,12 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
             continue;
         };
         backoff.reset();
+
         let reaching = store.reach(place.map(|place| place.id.topic_id), end);
         if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
             loaded.is_whole.store(true, Ordering::Release);
             store.note_confirmed(asked_at);
-            store.fulfilled.send_replace(request_catch_up);
+            store.fulfilled.send_replace(request);
         }
         if place.is_some_and(|place| place.leader != context.node_id) {
             sleep(QUERY_INTERVAL).await;

@@ -41,6 +41,7 @@ pub(crate) struct Acls<'a> {
     asker: Option<Asker<'a>>,
     /// Whether a decision of the policy was missing, and has counted as a denial.
     is_incomplete: Cell<bool>,
+    /// The topics with masks, and their settings. They are looked up only if the request needs them.
     guarded: OnceCell<Vec<(String, ConfigMap)>>,
 }
 
@@ -49,10 +50,9 @@ impl<'a> Acls<'a> {
         let image = context.image();
         let host = host_of(call.caller.address);
         let authorizer = context.authorizer.as_ref();
-        let membership =
-            authorizer.and_then(|it| it.membership(&image, &call.caller.principal, &host));
-        let (asker, is_incomplete) =
-            (Asker::of(context, &call.caller, CLIENT_ID), Cell::new(false));
+        let membership = authorizer
+            .and_then(|authorizer| authorizer.membership(&image, &call.caller.principal, &host));
+        let asker = Asker::new(context, &call.caller, CLIENT_ID);
         Self {
             context,
             call,
@@ -62,7 +62,7 @@ impl<'a> Acls<'a> {
             effort,
             spent: Cell::new(0),
             asker,
-            is_incomplete,
+            is_incomplete: Cell::new(false),
             guarded: OnceCell::new(),
         }
     }
@@ -91,35 +91,51 @@ impl<'a> Acls<'a> {
         })
     }
 
-    fn of_subject(&self, authorizer: &Authorizer, operation: Operation, subject: &str) -> Rule<'_> {
-        let of_topic = |name: &str| {
+    /// Decides about `operation` on a subject, from the ACLs of the subject and of its topic.
+    fn decide_subject(
+        &self,
+        authorizer: &Authorizer,
+        operation: Operation,
+        subject: &str,
+    ) -> Rule<'_> {
+        let decide_topic = |name: &str| {
             self.decide(authorizer, Action { operation, resource_type: ResourceType::Topic, name })
         };
-        let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
-        // The readers of a renamed mirror need its subjects in the context of its link.
-        let mirrored = topic.and_then(|it| it.strip_prefix(':')?.split_once(':')).filter(
-            |(context, topic)| {
-                let mirror =
-                    self.image.topics.id(topic).and_then(|id| mirrors::mirror_of(&self.image, id));
-                operation == Operation::Describe
-                    && mirror.is_some_and(|it| it.registry() == *context)
-            },
-        );
-        let topic =
-            mirrored.map(|it| it.1).or(topic).filter(|topic| names::validate(topic).is_ok());
+        let topic = self.governing_topic(operation, subject);
         if let Some(topic) = topic
             && self.asker.is_some()
         {
-            return of_topic(topic);
+            return decide_topic(topic);
         }
-        let own = of_topic(&resource(subject));
-        match topic.map(of_topic) {
-            Some(inherited) if weight(&inherited) > weight(&own) => inherited,
-            _ => own,
+
+        let for_subject = decide_topic(&resource(subject));
+        match topic.map(decide_topic) {
+            Some(inherited) if weight(&inherited) > weight(&for_subject) => inherited,
+            _ => for_subject,
         }
     }
 
-    /// Records a decision in the authorizer's log and the audit log.
+    /// Returns the topic whose ACLs also count for `operation` on `subject`: `T` for the subjects
+    /// `T-key` and `T-value`.
+    fn governing_topic<'s>(&self, operation: Operation, subject: &'s str) -> Option<&'s str> {
+        let mut topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))?;
+
+        // The readers of a renamed mirror need its subjects in the context of its link.
+        if let Some((context, name)) = topic.strip_prefix(':').and_then(|rest| rest.split_once(':'))
+        {
+            let mirror =
+                self.image.topics.id(name).and_then(|id| mirrors::mirror_of(&self.image, id));
+            if operation == Operation::Describe
+                && mirror.is_some_and(|mirror| mirror.registry() == context)
+            {
+                topic = name;
+            }
+        }
+        if names::validate(topic).is_ok() { Some(topic) } else { None }
+    }
+
+    /// Records a decision in the authorizer's log and the audit log. An evaluation that has lacked a
+    /// decision of the policy records nothing, because it will be repeated.
     fn record(&self, action: Action<'_>, rule: &Rule<'_>) {
         if self.is_incomplete() {
             return;
@@ -127,6 +143,7 @@ impl<'a> Acls<'a> {
         if let Some(policy) = &self.context.policy {
             policy.count(Some(*rule));
         }
+
         let principal = self.call.caller.principal.as_str();
         let is_allowed = rule.is_allowed();
         let operation = action.operation.name();
@@ -136,8 +153,9 @@ impl<'a> Acls<'a> {
         let name = OnOneLine(action.name);
         let line = |verdict: &str| {
             let through = self.sender().through(rule);
-            let through =
-                through.map(|it| format!(" through {}", OnOneLine(&it))).unwrap_or_default();
+            let through = through
+                .map(|principal| format!(" through {}", OnOneLine(&principal)))
+                .unwrap_or_default();
             format!(
                 "Principal = {shown} is {verdict} operation = {operation} from host = {host} on resource = \
                  {kind}:LITERAL:{name} for request = SchemaRegistry with resourceRefCount = 1 based on rule {rule}{through}"
@@ -148,6 +166,7 @@ impl<'a> Acls<'a> {
         } else {
             tracing::info!(target: AUDIT, "{}", line("Denied"))
         }
+
         let audit = self.context.audit.as_ref();
         let Some(audit) = audit.filter(|audit| audit.wants(is_allowed, action.name)) else {
             return;
@@ -169,6 +188,7 @@ impl<'a> Acls<'a> {
     }
 }
 
+/// Whether `caller` may read the topic `name`. Returns `None` if the policy gives no decision.
 pub(crate) async fn may_read(
     context: &Context,
     caller: &Caller,
@@ -177,9 +197,10 @@ pub(crate) async fn may_read(
 ) -> Option<bool> {
     let Some(authorizer) = &context.authorizer else { return Some(true) };
     let action = Action { operation: Operation::Read, resource_type: ResourceType::Topic, name };
-    if let Some(asker) = Asker::of(context, caller, client_id) {
+    if let Some(asker) = Asker::new(context, caller, client_id) {
         return asker.ask(action).await.map(|rule| rule.is_allowed());
     }
+
     let image = context.image();
     let host = host_of(caller.address);
     let membership = authorizer.membership(&image, &caller.principal, &host);
@@ -210,6 +231,7 @@ fn weight(rule: &Rule<'_>) -> u8 {
 impl Rights for Acls<'_> {
     fn may(&self, need: Need, subject: Option<&str>) -> bool {
         let Some(authorizer) = &self.context.authorizer else { return true };
+        // Without a subject the request is about the whole registry, which anybody may read.
         let Some(subject) = subject else {
             if need == Need::Read {
                 return true;
@@ -221,13 +243,14 @@ impl Rights for Acls<'_> {
             self.record(action, &rule);
             return rule.is_allowed();
         };
+
         let operation = match need {
             Need::Read => Operation::Describe,
             Need::Write => Operation::Write,
             Need::Delete => Operation::Delete,
             Need::Configure => Operation::AlterConfigs,
         };
-        let rule = self.of_subject(authorizer, operation, subject);
+        let rule = self.decide_subject(authorizer, operation, subject);
         self.record(
             Action { operation, resource_type: ResourceType::Topic, name: &resource(subject) },
             &rule,
@@ -237,7 +260,9 @@ impl Rights for Acls<'_> {
 
     fn sees(&self, subject: &str) -> bool {
         let authorizer = self.context.authorizer.as_ref();
-        authorizer.is_none_or(|it| self.of_subject(it, Operation::Describe, subject).is_allowed())
+        authorizer.is_none_or(|authorizer| {
+            self.decide_subject(authorizer, Operation::Describe, subject).is_allowed()
+        })
     }
 
     fn may_unmask(&self, subject: &str) -> bool {
@@ -262,11 +287,13 @@ impl Rights for Acls<'_> {
     }
 
     fn topics_masked_by(&self, subjects: &[&str]) -> Vec<(String, TopicMasks)> {
-        let all = self.guarded().iter();
-        let depending = all.filter(|(topic, settings)| {
-            subjects.iter().any(|it| masks::depends_on(topic, settings, it))
-        });
-        depending.map(|(topic, settings)| (topic.clone(), topic_masks(settings))).collect()
+        self.guarded()
+            .iter()
+            .filter(|(topic, settings)| {
+                subjects.iter().any(|subject| masks::depends_on(topic, settings, subject))
+            })
+            .map(|(topic, settings)| (topic.clone(), topic_masks(settings)))
+            .collect()
     }
 
     fn weight_max(&self) -> usize {

@@ -22,7 +22,7 @@ pub(crate) struct Place {
 
 impl Place {
     /// The schemas partition and its leader in this broker's metadata; none while the topic does not exist.
-    pub(crate) fn of(context: &Context) -> Option<Self> {
+    pub(crate) fn find(context: &Context) -> Option<Self> {
         let image = context.image.load();
         let config = context.config.load();
         let topic = image.topics.by_name(config.schema_registry_topic())?;
@@ -35,7 +35,7 @@ impl Place {
     pub(crate) async fn changed(context: &Context, known: Option<Self>) {
         let mut shown = context.shown.subscribe();
         // Cannot fail: the context owns the channel's sender.
-        let _ = shown.wait_for(|_| Self::of(context) != known).await;
+        let _ = shown.wait_for(|_| Self::find(context) != known).await;
     }
 
     /// Sends a request to the schemas topic's leader, and waits only as long as that broker leads.
@@ -51,11 +51,13 @@ impl Place {
         let unsent = |why: String| ApiError::new(ErrorCode::LeaderNotAvailable, why);
         let address = address_of(context, self.leader)
             .ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
+
         let mut moved = pin!(Self::changed(context, Some(self)));
         let connection = tokio::select! {
             connected = pool.connection(&address) => connected.map_err(|error| unsent(error.to_string()))?,
             () = &mut moved => return Err(unsent("the leader has changed".to_owned())),
         };
+
         let why = tokio::select! {
             biased;
             answer = ask(&connection) => match answer {
@@ -104,6 +106,7 @@ pub(crate) async fn create(context: &Context) -> Result<(), ApiError> {
         );
         topic.replication_factor = brokers.max(1);
     }
+
     let name = topic.name.clone();
     for result in node_topics::request(context, topic).await?.topics {
         match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {

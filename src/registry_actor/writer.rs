@@ -39,8 +39,9 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Decides a change, and commits its records. An earlier decision in `decided` is reused if its state is still the
-    /// latest.
+    /// Decides a change, and commits its records. An earlier decision in `decided` is reused if the
+    /// state that it was made on is still the latest. Returns [`Step::Heavy`] if the change is too
+    /// slow to decide while holding the writer.
     pub(crate) async fn write(
         &mut self,
         context: &Arc<Context>,
@@ -51,9 +52,10 @@ impl Writer {
         let (replica, loaded) = self.prepare(context, place).await?;
         let store = &context.schemas;
         let end = loaded.next;
+
         let outcome = match decided {
-            Some((by, outcome))
-                if Arc::ptr_eq(&by.is_whole, &loaded.is_whole) && by.next == end =>
+            Some((basis, outcome))
+                if Arc::ptr_eq(&basis.is_whole, &loaded.is_whole) && basis.next == end =>
             {
                 outcome
             }
@@ -73,6 +75,7 @@ impl Writer {
                 }
             }
         };
+
         if outcome.records.is_empty() {
             // Confirms the leadership: a replaced leader lacks the changes that the new leader has written.
             return if replica.still_leads().await {
@@ -81,6 +84,7 @@ impl Writer {
                 Err(ErrorCode::NotLeaderOrFollower.into())
             };
         }
+
         let batch = match batch(context, &replica, &outcome.records) {
             Ok(batch) => batch,
             Err(error) => {
@@ -106,6 +110,8 @@ impl Writer {
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         check_topic(context, &replica)?;
+
+        // Unless all appends in this epoch are known to have succeeded, a no-op record settles them.
         let mut records =
             if self.settled == Some(place) { Vec::new() } else { vec![Record::noop()] };
         loop {
@@ -114,6 +120,7 @@ impl Writer {
                 let committed = self.commit(place, &replica, batch, records.len()).await;
                 committed.map_err(|failure| failure.error)?;
             }
+
             let end = replica.view().await?.log_end_offset();
             let loaded = tokio::select! {
                 loaded = store.reach(Some(place.id.topic_id), end) => loaded,
@@ -141,6 +148,8 @@ impl Writer {
         if !replica.has_enough_in_sync() {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
+
+        // If the outcome stays unknown, or this future is dropped, the next change must settle it.
         self.settled = None;
         let (reply, answer) = oneshot::channel();
         let append = Append { leader_epoch: place.epoch, ..Append::from_client(batch, reply) };
@@ -155,7 +164,9 @@ impl Writer {
 
 /// Refuses a schemas topic whose settings would lose schemas. Somebody else may have created it.
 fn check_topic(context: &Context, replica: &Replica) -> Result<(), ApiError> {
-    let (image, settings, name) = (context.image.load(), replica.settings(), &replica.name.topic);
+    let image = context.image.load();
+    let settings = replica.settings();
+    let name = &replica.name.topic;
     let why = if !settings.config.compact || settings.config.delete {
         format!("the topic {name} would lose schemas: set its cleanup.policy to compact")
     } else if image
