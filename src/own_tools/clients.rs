@@ -26,27 +26,31 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, clients)
 }
 
+/// Watches the brokers for some seconds, and prints a table of their clients.
 async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "seconds")?.unwrap_or(SECONDS).unsigned_abs();
     let top = usize::try_from(command::number(parsed, "top")?.unwrap_or(TOP)).unwrap_or(usize::MAX);
     let topic = parsed.value("topic");
+
     // The table of a topic has no rates.
     let time =
         Duration::from_secs(if topic.is_some() && !parsed.has("json") { 0 } else { seconds });
     let mut usage = usage::watch(cluster, topic.map(str::to_owned), time).await?;
+
     say(&match topic {
         _ if parsed.has("json") => format!("{}\n", usage.json()),
         Some(topic) => {
-            usage.clients.sort_by_key(|(_, it)| std::cmp::Reverse(it.wrote.max(it.read)));
-            of_topic(&usage, topic, top)
+            usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.wrote.max(rates.read)));
+            topic_report(&usage, topic, top)
         }
-        None if usage.clients.iter().any(|(_, it)| it.sent_on.is_some()) => {
-            usage.clients.sort_by_key(|(_, it)| std::cmp::Reverse(it.sent_on));
+        None if usage.clients.iter().any(|(_, rates)| rates.sent_on.is_some()) => {
+            usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.sent_on));
             let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();
-            table(&usage, top, &heads, |it| [costs(it), vec![moment(it.sent_on)]].concat())
+            table(&usage, top, &heads, |rates| [costs(rates), vec![moment(rates.sent_on)]].concat())
         }
         None => table(&usage, top, &COSTS, costs),
     });
+
     for (broker, why) in &usage.unknown {
         complain(&format!("The clients of broker {broker} are missing: {why}\n"));
     }
@@ -63,11 +67,11 @@ fn costs(rates: &Rates) -> Vec<String> {
     ]
 }
 
-fn moment(at: Option<Millis>) -> String {
-    at.map_or("-".to_owned(), |ms| iso(ms / 1_000))
+fn moment(time: Option<Millis>) -> String {
+    time.map_or("-".to_owned(), |ms| iso(ms / 1_000))
 }
 
-fn of_topic(usage: &Usage, topic: &str, top: usize) -> String {
+fn topic_report(usage: &Usage, topic: &str, top: usize) -> String {
     let since = moment(Some(usage.since));
     match (usage.clients.is_empty(), usage.unknown.is_empty()) {
         (true, true) => format!(
@@ -77,12 +81,14 @@ fn of_topic(usage: &Usage, topic: &str, top: usize) -> String {
         ),
         (true, false) => format!("It is unknown whether a client uses {topic}.\n"),
         (false, _) => {
-            let rows = table(usage, top, &USES, |it| vec![moment(it.wrote), moment(it.read)]);
+            let rows =
+                table(usage, top, &USES, |rates| vec![moment(rates.wrote), moment(rates.read)]);
             format!("{rows}Uses before {since} may be missing.\n")
         }
     }
 }
 
+/// Formats the first `top` clients. `more` has the headers of the columns that `cells` fills.
 fn table(
     usage: &Usage,
     top: usize,
@@ -92,7 +98,7 @@ fn table(
     let row = |(who, rates): &(Identity, Rates)| {
         let user = if who.user.is_empty() { "(others)" } else { &who.user };
         let names = [user, &who.client_id, &who.software, &who.address]
-            .map(|it| OnOneLine(if it.is_empty() { "-" } else { it }).to_string());
+            .map(|name| OnOneLine(if name.is_empty() { "-" } else { name }).to_string());
         [&names[..], &[rates.connections.to_string()], &cells(rates)].concat()
     };
     let rows = Vec::from_iter(usage.clients.iter().take(top).map(row));

@@ -26,6 +26,7 @@ pub fn run(args: &[String]) -> i32 {
     }
 }
 
+/// Prints the report once, or with `--watch` again and again.
 async fn watch(parsed: &Parsed) -> i32 {
     let mut cluster = match tool::cluster_of(parsed, parsed.value("command-config")) {
         Ok(cluster) => cluster.within(BROKER_TIMEOUT),
@@ -44,35 +45,37 @@ async fn watch(parsed: &Parsed) -> i32 {
     }
 }
 
+/// Examines the cluster, prints the report, and returns the exit code for its verdict. `clears`
+/// says whether to clear the screen first.
 async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
-    let looked = tokio::time::timeout(BROKER_TIMEOUT * 6, examine(cluster)).await;
-    let late = || ClientError::Timeout("the brokers do not answer in time".to_owned());
-    match looked.unwrap_or_else(|_| Err(late())) {
-        Ok(seen) => {
-            // Move the cursor home, and clear to the end of the screen.
-            vltava_tools::output::control(
-                std::io::stdout(),
-                if clears { "\x1b[H\x1b[J" } else { "" },
-            );
-            let mut value = seen.json();
-            let mut text = seen.text();
-            let mirrors = mirror_problems(cluster, &seen).await;
-            text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
-            if !mirrors.is_empty() {
-                value["mirrors"] = mirrors.into();
-            }
-            say(&if json { format!("{value}\n") } else { text });
-            match seen.verdict() {
-                Level::Healthy => 0,
-                Level::Degraded => 1,
-                Level::Failing => 2,
-                Level::Unknown => UNKNOWN,
-            }
-        }
+    let examined =
+        tokio::time::timeout(BROKER_TIMEOUT * 6, examine(cluster)).await.unwrap_or_else(|_| {
+            Err(ClientError::Timeout("the brokers do not answer in time".to_owned()))
+        });
+    let seen = match examined {
+        Ok(seen) => seen,
         Err(error) => {
             complain(&format!("vltava cluster status: {error}\n"));
-            UNKNOWN
+            return UNKNOWN;
         }
+    };
+
+    // Move the cursor home, and clear to the end of the screen.
+    vltava_tools::output::control(std::io::stdout(), if clears { "\x1b[H\x1b[J" } else { "" });
+    let mut value = seen.json();
+    let mut text = seen.text();
+    let mirrors = mirror_problems(cluster, &seen).await;
+    text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
+    if !mirrors.is_empty() {
+        value["mirrors"] = mirrors.into();
+    }
+    say(&if json { format!("{value}\n") } else { text });
+
+    match seen.verdict() {
+        Level::Healthy => 0,
+        Level::Degraded => 1,
+        Level::Failing => 2,
+        Level::Unknown => UNKNOWN,
     }
 }
 

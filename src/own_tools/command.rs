@@ -83,7 +83,7 @@ pub(crate) fn execute(
     })
 }
 
-/// The ids in an option such as `--nodes 1,2`; none without it.
+/// Parses the node ids of an option such as `--nodes 1,2`. The set is empty without the option.
 pub(crate) fn ids(parsed: &Parsed, option: &str) -> Result<BTreeSet<NodeId>, Failure> {
     let lists = parsed.values(option).iter().flat_map(|list| list_entries(list));
     lists.map(id).collect()

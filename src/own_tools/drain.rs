@@ -30,12 +30,15 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, drain)
 }
 
+/// Cordons a broker and moves its leaderships away, and with `--replicas` its replicas too. With
+/// `--undo` it does the reverse. Then says whether the broker may be stopped.
 async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let [id] = parsed.arguments.as_slice() else {
         return Err(Failure::misread("name one broker by its id"));
     };
     let id = command::id(id)?;
     let rate = command::number(parsed, "throttle")?;
+
     let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
     if !layout.brokers.contains_key(&id) {
         return Err(Failure::new(format!("broker {id} is not registered")));
@@ -45,15 +48,17 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     if undo && !layout.serves(id) {
         return Err(Failure::new(format!("broker {id} does not serve: start it first")));
     }
+
     moving::check_idle(cluster).await?;
     // A move may have ended since the layout was first read.
     let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
     if parsed.has("dry-run") {
         let seen = look::before_stop(cluster).await?;
         let text = preview(&layout, id, parsed);
-        let (after, stuck) = imagine(layout, id, parsed);
+        let (after, stuck) = simulate(layout, id, parsed);
         return Ok(conclude(&seen, after, id, parsed, stuck, Some(text)));
     }
+
     if !moving::cordon(cluster, id, !undo).await? && !undo {
         complain(&format!(
             "broker {id} could not be cordoned: new topics may still be placed on it\n"
@@ -65,7 +70,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let mut stuck = 0;
     if with_replicas {
         let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
-        let plan = replicas(&layout, id, parsed);
+        let plan = plan_replicas(&layout, id, parsed);
         stuck = plan.stuck.len();
         moving::carry_out(cluster, &layout, &plan.targets, rate).await?;
     }
@@ -73,14 +78,16 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         let layout = look::layout(cluster).await?;
         moving::hand_over(cluster, &layout, &leading::give_to(&layout, id)).await?;
     }
+
     settle(cluster, id, undo).await?;
     let seen = look::before_stop(cluster).await?;
     Ok(conclude(&seen, look::layout_of(&seen), id, parsed, stuck, None))
 }
 
 /// The layout after the steps of a real drain, and the number of replicas that could not leave.
-fn imagine(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) {
+fn simulate(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) {
     let mut stuck = 0;
+
     if parsed.has("undo") {
         layout.cordoned.remove(&id);
     } else {
@@ -88,7 +95,7 @@ fn imagine(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) {
         apply(&mut layout, handover);
     }
     if parsed.has("replicas") {
-        let plan = replicas(&layout, id, parsed);
+        let plan = plan_replicas(&layout, id, parsed);
         stuck = plan.stuck.len();
         apply(&mut layout, Handover { targets: plan.targets, ..Handover::default() });
     }
@@ -99,6 +106,8 @@ fn imagine(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) {
     (layout, stuck)
 }
 
+/// Changes `layout` as the reassignments and elections of `handover` would. New replicas count as
+/// in sync.
 fn apply(layout: &mut Layout, mut handover: Handover) {
     for (place, partition) in &mut layout.partitions {
         if let Some(replicas) = handover.targets.remove(place) {
@@ -115,7 +124,7 @@ fn apply(layout: &mut Layout, mut handover: Handover) {
 }
 
 /// The plan that moves replicas away from a broker, or back to it.
-fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
+fn plan_replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
     let only = [id].into();
     let ignores_racks = parsed.has("ignore-racks");
     let goal = if parsed.has("undo") {
@@ -126,6 +135,7 @@ fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
     vltava_planner::plan(layout, &goal)
 }
 
+/// Says how many leaderships and replicas a real drain would move.
 fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
     let undo = parsed.has("undo");
     let handover: Handover =
@@ -134,7 +144,7 @@ fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
     let leads = if undo { "would be led by" } else { "would get another leader than" };
     let mut text = format!("{count} {leads} broker {id}");
     if parsed.has("replicas") {
-        let cost = Cost::of(layout, &replicas(layout, id, parsed).targets);
+        let cost = Cost::new(layout, &plan_replicas(layout, id, parsed).targets);
         let count = counted(cost.replicas, "replica");
         let size = units::size(cost.bytes);
         text.push_str(&format!(", and {count} would move ({size})"));
@@ -156,7 +166,10 @@ async fn settle(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Fai
     }
 }
 
-/// Prints the result, with the number of replicas that cannot leave. A dry run has a `preview`. Returns the exit code.
+/// Prints what broker `id` still has, and whether it is safe to stop it. Returns the exit code.
+///
+/// `stuck` is the number of replicas that cannot leave. Only a dry run has a `preview`, and its
+/// `layout` is the one that a real run would produce.
 fn conclude(
     seen: &Seen,
     mut layout: Layout,
@@ -172,11 +185,12 @@ fn conclude(
     let mut harm = stopping::harm(seen, &layout, id);
     // A broker that is emptied for good need not return.
     let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
-    harm.retain(|one| !(is_leaving && matches!(one, stopping::Harm::NoReturn(..))));
+    harm.retain(|item| !(is_leaving && matches!(item, stopping::Harm::NoReturn(..))));
     let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();
     // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
     let is_emptied = !parsed.has("replicas") || replicas == 0;
     let code = if undo || (is_safe && is_emptied) { 0 } else { FAILED };
+
     if parsed.has("json") {
         let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
         let mut result = json!({"broker": id, "leads": leads, "replicas": replicas, "safe": is_safe, "stuck": stuck, "harm": harm});
@@ -186,6 +200,7 @@ fn conclude(
         say(&format!("{result}\n"));
         return code;
     }
+
     let led = counted(leads, "partition");
     let held = counted(replicas, "replica");
     say(&match &preview {
@@ -201,6 +216,7 @@ fn conclude(
     if undo {
         return code;
     }
+
     if stuck > 0 {
         let count = counted(stuck, "replica");
         say(&format!("{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"));
@@ -213,8 +229,8 @@ fn conclude(
         return code;
     }
     say(not_safe);
-    for one in harm.iter().take(LISTED_MAX) {
-        say(&format!("  {one}\n"));
+    for item in harm.iter().take(LISTED_MAX) {
+        say(&format!("  {item}\n"));
     }
     if harm.len() > LISTED_MAX {
         say(&format!("  and {} more: --json has all\n", harm.len() - LISTED_MAX));

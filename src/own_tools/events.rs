@@ -15,8 +15,9 @@ use vltava_tools::time::parse_moment;
 
 /// The default of `--since`.
 const SINCE_MS: Millis = 24 * 3_600_000;
-/// The longest pause between the parts of one line: equal events of several nodes or partitions, and a group's.
+/// The longest pause between equal events of several nodes or partitions that share a line.
 const TOGETHER_MS: Millis = 30_000;
+/// The longest pause between equal rebalances of a group that share a line.
 const REPEATED_MS: Millis = 30 * 60_000;
 /// The number of the latest lines that an event may join.
 const COMPARED_MAX: usize = 200;
@@ -26,23 +27,17 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, show)
 }
 
+/// Reads the events that the options select, and prints them.
 async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let now = Clock::System.now();
-    let moment = |option: &str| {
-        let misread = || {
-            Failure::misread(format!(
-                "--{option} needs an age such as 12h, or a time such as 2027-01-31T03:00"
-            ))
-        };
-        parsed.value(option).map(|text| parse_moment(text, now).ok_or_else(misread)).transpose()
-    };
-    let until = moment("until")?;
-    let since = moment("since")?.unwrap_or(until.unwrap_or(now) - SINCE_MS);
+    let until = moment(parsed, "until", now)?;
+    let since = moment(parsed, "since", now)?.unwrap_or(until.unwrap_or(now) - SINCE_MS);
     if until.is_some_and(|until| until < since) {
         return Err(Failure::misread("--until is earlier than --since"));
     }
+
     let [topic, group, user] =
-        ["topic", "group", "user"].map(|it| parsed.value(it).map(str::to_owned));
+        ["topic", "group", "user"].map(|option| parsed.value(option).map(str::to_owned));
     let broker = parsed.value("broker").map(command::id).transpose()?;
     let answer =
         events::read(cluster, &Question { since, until, topic, group, broker, user }).await?;
@@ -54,30 +49,43 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     Ok(0)
 }
 
-/// Events that say the same.
+/// Parses the point in time that `option` gives, if it is present.
+fn moment(parsed: &Parsed, option: &str, now: Millis) -> Result<Option<Millis>, Failure> {
+    let Some(text) = parsed.value(option) else { return Ok(None) };
+    parse_moment(text, now).map(Some).ok_or_else(|| {
+        Failure::misread(format!(
+            "--{option} needs an age such as 12h, or a time such as 2027-01-31T03:00"
+        ))
+    })
+}
+
+/// One line of the output, which stands for one or more events that say the same.
 struct Line {
     event: Event,
     times: usize,
+    /// The time of the latest of these events.
     last: Millis,
 }
 
 impl Line {
+    /// Merges `event` into this line if it says the same and is close in time. Returns whether it did.
     fn absorb(&mut self, event: &Event) -> bool {
         let pause_ms = event.time.saturating_sub(self.last);
-        let own = &mut self.event;
-        let is_same =
-            own.is_like(event) && (&own.topics, &own.members) == (&event.topics, &event.members);
+        let merged = &mut self.event;
+        let is_same = merged.is_like(event)
+            && (&merged.topics, &merged.members) == (&event.topics, &event.members);
         match event.kind {
             Kind::Rebalance if is_same && pause_ms <= REPEATED_MS => self.times += 1,
             _ if pause_ms > TOGETHER_MS => return false,
             // Each node notices a gap.
             Kind::Gap if is_same => {}
-            Kind::InSync | Kind::OutOfSync if own.absorb(event) => {}
+            Kind::InSync | Kind::OutOfSync if merged.absorb(event) => {}
             Kind::Node
-                if own.brokers.is_disjoint(&event.brokers)
-                    && deed(event).is_some_and(|it| deed(own) == Some(it)) =>
+                if merged.brokers.is_disjoint(&event.brokers)
+                    && node_action(event)
+                        .is_some_and(|action| node_action(merged) == Some(action)) =>
             {
-                own.brokers.extend(&event.brokers);
+                merged.brokers.extend(&event.brokers);
             }
             _ => return false,
         }
@@ -86,9 +94,9 @@ impl Line {
     }
 
     fn text(&self) -> String {
-        match deed(&self.event) {
-            Some((role, deed)) if self.event.brokers.len() > 1 => {
-                format!("{role}s {} {deed}", list(&self.event.brokers))
+        match node_action(&self.event) {
+            Some((role, action)) if self.event.brokers.len() > 1 => {
+                format!("{role}s {} {action}", list(&self.event.brokers))
             }
             _ if self.times > 1 => format!(
                 "{} ({} times, until {})",
@@ -101,12 +109,13 @@ impl Line {
     }
 }
 
-/// The words before and after the id in the start or the stop of a node, which fit several nodes too.
-fn deed(event: &Event) -> Option<(&str, &str)> {
+/// For the plain start or stop of a node, returns the words before and after the node's id. They
+/// fit several nodes too. Returns `None` for other events.
+fn node_action(event: &Event) -> Option<(&str, &str)> {
     let (role, rest) = event.text.split_once(' ')?;
-    let (_, deed) = rest.split_once(' ')?;
+    let (_, action) = rest.split_once(' ')?;
     let is_plain = event.kind == Kind::Node && event.topics.is_empty() && event.more == 0;
-    (is_plain && !deed.contains("because")).then_some((role, deed))
+    if is_plain && !action.contains("because") { Some((role, action)) } else { None }
 }
 
 fn day_and_time(time: Millis) -> (String, String) {
@@ -115,23 +124,26 @@ fn day_and_time(time: Millis) -> (String, String) {
     (day.to_owned(), time.to_owned())
 }
 
-fn text(answer: Answer, since: Millis, all: bool) -> String {
+/// Formats the events by day. Equal events share a line, unless `shows_all` is set.
+fn text(answer: Answer, since: Millis, shows_all: bool) -> String {
     let mut lines = Vec::<Line>::new();
     for event in answer.events {
-        // An event joins no line before another one of its node: a return would stand before the loss.
+        // An event must not join a line that lies before another event of the same node. Otherwise
+        // a node's return could be printed before its loss.
         let is_between = |line: &Line| {
             event.kind != Kind::Rebalance && !line.event.brokers.is_disjoint(&event.brokers)
         };
-        let latest = lines
+        let candidates = lines
             .iter()
             .rev()
             .take(COMPARED_MAX)
             .position(is_between)
-            .map_or(COMPARED_MAX, |at| at + 1);
-        if all || !lines.iter_mut().rev().take(latest).any(|line| line.absorb(&event)) {
+            .map_or(COMPARED_MAX, |index| index + 1);
+        if shows_all || !lines.iter_mut().rev().take(candidates).any(|line| line.absorb(&event)) {
             lines.push(Line { times: 1, last: event.time, event });
         }
     }
+
     let mut text = String::new();
     let mut today = String::new();
     // Writing to a string cannot fail.
@@ -146,5 +158,8 @@ fn text(answer: Answer, since: Millis, all: bool) -> String {
     if lines.is_empty() {
         let _ = writeln!(text, "The history has no such event since {} UTC.", iso(since / 1_000));
     }
-    answer.gaps.iter().fold(text, |text, gap| text + gap + "\n")
+    for gap in &answer.gaps {
+        let _ = writeln!(text, "{gap}");
+    }
+    text
 }

@@ -36,6 +36,7 @@ fn settings(parsed: &Parsed) -> Result<Settings, String> {
     vault_settings(parsed.value("vault-config"))
 }
 
+/// Prints a new random key as a line for the key file.
 async fn new(name: &str, parsed: &Parsed) -> Result<i32, Failure> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if !name.chars().all(is_plain) || master_key(name).is_none() {
@@ -54,15 +55,17 @@ async fn new(name: &str, parsed: &Parsed) -> Result<i32, Failure> {
     written.map(|()| 0).map_err(|error| Failure::new(format!("cannot write the key: {error}")))
 }
 
+/// Has Vault wrap `key`, and checks that it unwraps to the same key.
 async fn wrap(settings: &Settings, key: &[u8]) -> Result<String, String> {
     let text = Vault::of(settings)?.wrap_key(key).await.map_err(|failure| failure.to_string())?;
     match unwrap_keys(settings, std::slice::from_ref(&text)).await.pop() {
-        Some(Ok(back)) if back == key => Ok(text),
+        Some(Ok(unwrapped)) if unwrapped == key => Ok(text),
         Some(Err(failure)) => Err(format!("the wrapped key cannot be checked: {failure}")),
         _ => Err("Vault unwraps another key than it was given".to_owned()),
     }
 }
 
+/// Writes the keys of the file `from`, wrapped, into the new file `to`, and reads them back.
 async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure> {
     let settings = settings(parsed).map_err(Failure::new)?;
     let keys = open(from, || Ok(settings.clone())).map_err(Failure::new)?.all_keys();
@@ -70,14 +73,21 @@ async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure
     for (name, key) in &keys {
         let key = key.as_ref().map_err(|error| Failure::new(error.to_string()))?;
         let wrapped = wrap(&settings, key).await.map_err(Failure::new)?;
-        let escape = |c: char| " =:#!\\".contains(c).then_some('\\').into_iter().chain([c]);
-        text.extend(name.chars().flat_map(escape));
+        for letter in name.chars() {
+            // These letters have a meaning in a properties file.
+            if " =:#!\\".contains(letter) {
+                text.push('\\');
+            }
+            text.push(letter);
+        }
         text.push_str(&format!(" = {wrapped}\n"));
     }
+
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to);
     let written =
         file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
     written.map_err(|error| Failure::new(format!("cannot create {to}: {error}")))?;
+
     if open(to, || Ok(settings.clone())).map_err(Failure::new)?.all_keys() != keys {
         return Err(Failure::new(format!("{to} does not give the keys of {from}: do not use it")));
     }
@@ -85,6 +95,7 @@ async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure
     Ok(0)
 }
 
+/// Prints the state of each key in the file. Fails if Vault does not unwrap one of them.
 fn check(path: &str, parsed: &Parsed) -> Result<i32, Failure> {
     let file = open(path, || settings(parsed)).map_err(Failure::new)?;
     let wrapped = MasterKeys::of(file.clone()).wrapped();

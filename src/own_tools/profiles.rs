@@ -63,21 +63,27 @@ fn choose(name: Option<&str>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn list() -> Result<(), Failure> {
-    let row = |name: String| {
-        let about = Profile::load(&name).map(|profile| {
-            let value = |key| property(&profile.properties, key);
-            let protocol = value("security.protocol").unwrap_or("PLAINTEXT");
-            [value(BROKERS).unwrap_or("-").to_owned(), protocol.to_owned()]
-        });
-        let is_chosen = profiles::variable(profiles::PROFILE_VARIABLE).as_ref() == Some(&name);
-        let name = match file::in_use() {
-            _ if is_chosen => format!("{name} (VLTAVA_PROFILE)"),
-            Some(used) if used == name => format!("{name} (in use)"),
-            _ => name,
-        };
-        [name].into_iter().chain(about.unwrap_or_else(|why| ["-".to_owned(), why])).collect()
+/// Returns the table row of a profile: its name, brokers and protocol, or else why it is invalid.
+fn row(name: String) -> Vec<String> {
+    let [brokers, security] = match Profile::load(&name) {
+        Ok(profile) => {
+            let brokers = property(&profile.properties, BROKERS).unwrap_or("-");
+            let protocol =
+                property(&profile.properties, "security.protocol").unwrap_or("PLAINTEXT");
+            [brokers.to_owned(), protocol.to_owned()]
+        }
+        Err(why) => ["-".to_owned(), why],
     };
+    let is_chosen = profiles::variable(profiles::PROFILE_VARIABLE).as_ref() == Some(&name);
+    let name = match file::in_use() {
+        _ if is_chosen => format!("{name} (VLTAVA_PROFILE)"),
+        Some(used) if used == name => format!("{name} (in use)"),
+        _ => name,
+    };
+    vec![name, brokers, security]
+}
+
+fn list() -> Result<(), Failure> {
     let rows = Vec::from_iter(file::names().into_iter().map(row));
     say(&if rows.is_empty() {
         "There is no profile yet: 'vltava profiles create NAME HOST:PORT' makes one.\n".to_owned()
@@ -87,26 +93,41 @@ fn list() -> Result<(), Failure> {
     Ok(())
 }
 
+/// Formats `properties` as a file in pure ASCII, because Kafka's own tools read it as Latin-1.
+fn encode_properties(properties: &Properties) -> String {
+    let mut text = String::new();
+    for (key, value) in properties {
+        let value = value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
+        text += &format!("{key}={value}\n");
+    }
+    text.encode_utf16()
+        .map(|unit| match u8::try_from(unit) {
+            Ok(letter @ ..128) => char::from(letter).to_string(),
+            _ => format!("\\u{unit:04x}"),
+        })
+        .collect()
+}
+
+/// Writes a new profile that only its owner may read. An existing profile is never overwritten.
 fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
-    if name.is_empty() || !name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it)) {
+    if name.is_empty()
+        || !name.chars().all(|letter| letter.is_alphanumeric() || "._-".contains(letter))
+    {
         return Err(Failure::misread("a profile's name has letters, digits, '.', '_' and '-'"));
     }
+
     let folder = file::folder().map_err(Failure::new)?;
     let path = folder.join(format!("{name}{}", file::ENDING));
-    let profile = Profile { path: path.display().to_string(), properties: given(parsed, brokers)? };
+    let profile = Profile {
+        path: path.display().to_string(),
+        properties: properties_from_options(parsed, brokers)?,
+    };
     profile.check(true).map_err(|(_, why)| Failure::new(why))?;
-    let line = |(key, value): &(String, String)| {
-        format!("{key}={}\n", value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r"))
-    };
-    // Kafka's own tools read the file as Latin-1.
-    let in_ascii = |unit: u16| match u8::try_from(unit) {
-        Ok(letter @ ..128) => char::from(letter).to_string(),
-        _ => format!("\\u{unit:04x}"),
-    };
-    let text = String::from_iter(profile.properties.iter().map(line));
+
+    let text = encode_properties(&profile.properties);
     let written = std::fs::create_dir_all(&folder).and_then(|()| {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        file.write_all(String::from_iter(text.encode_utf16().map(in_ascii)).as_bytes())
+        file.write_all(text.as_bytes())
     });
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
@@ -121,21 +142,22 @@ fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
 }
 
 /// The client properties that the options stand for.
-fn given(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
-    let mut all = Properties::new();
-    let mut set = |key: &str, value: &str| all.push((key.to_owned(), value.to_owned()));
+fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
+    let mut properties = Properties::new();
+    let mut set = |key: &str, value: &str| properties.push((key.to_owned(), value.to_owned()));
     set(BROKERS, &guesses::with_ports(brokers));
     let has_tls = parsed.has("tls") || parsed.has("ca");
     let login = if parsed.has("user") { "SASL_" } else { "" };
     set("security.protocol", &format!("{login}{}", if has_tls { "SSL" } else { "PLAINTEXT" }));
     if let Some(file) = parsed.value("ca").map(Path::new) {
-        let whole = file.canonicalize().map_err(|error| user_file::refusal(file, &error))?;
+        let absolute = file.canonicalize().map_err(|error| user_file::refusal(file, &error))?;
         set("ssl.truststore.type", "PEM");
-        set("ssl.truststore.location", &whole.to_string_lossy());
+        set("ssl.truststore.location", &absolute.to_string_lossy());
     }
     if let Some(url) = parsed.value("registry") {
         set(registry::URL, url);
     }
+
     if let Some(user) = parsed.value("user") {
         let missing = || Failure::misread("--user needs --password-file; - is standard input");
         let file = parsed.value("password-file").ok_or_else(missing)?;
@@ -159,51 +181,64 @@ fn given(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
             set("basic.auth.user.info", &format!("{user}:{password}"));
         }
     }
+
+    // `--set` overrides what the other options have chosen.
     let more =
         tool::properties_in(&Vec::from_iter(parsed.values("set").iter().map(String::as_str)));
-    all.retain(|(key, _)| property(&more, key).is_none());
-    all.extend(more);
-    for (_, file) in
-        all.iter_mut().filter(|(key, file)| key.ends_with(".location") && Path::new(file).exists())
+    properties.retain(|(key, _)| property(&more, key).is_none());
+    properties.extend(more);
+    for (_, file) in properties
+        .iter_mut()
+        .filter(|(key, file)| key.ends_with(".location") && Path::new(file).exists())
     {
         // A profile is used from any folder.
-        *file = std::path::absolute(&file).map_or(file.clone(), |it| it.display().to_string());
+        *file = std::path::absolute(&file).map_or(file.clone(), |path| path.display().to_string());
     }
-    all.extend(stores_for_registry(&all));
-    Ok(all)
+    properties.extend(stores_for_registry(&properties));
+    Ok(properties)
 }
 
-/// The brokers' trust store and key store as settings of an HTTPS registry, each unless that has one of its own.
-fn stores_for_registry(all: &Properties) -> Properties {
-    let has_tls =
-        property(all, registry::URL).is_some_and(|it| it.to_lowercase().contains("https:"));
-    let renamed = |key: &str| format!("schema.registry.{key}");
-    let is_missing =
-        |store: &&str| has_tls && !all.iter().any(|(key, _)| key.starts_with(&renamed(store)));
-    let stores = ["ssl.truststore.", "ssl.key"].into_iter().filter(is_missing);
-    let settings =
-        stores.flat_map(|store| all.iter().filter(move |(key, _)| key.starts_with(store)));
-    settings.map(|(key, value)| (renamed(key), value.clone())).collect()
+/// Returns the brokers' trust store and key store as settings for the schema registry, if it uses
+/// HTTPS. A store that the registry already has is left out.
+fn stores_for_registry(properties: &Properties) -> Properties {
+    let has_tls = property(properties, registry::URL)
+        .is_some_and(|url| url.to_lowercase().contains("https:"));
+    if !has_tls {
+        return Properties::new();
+    }
+
+    let for_registry = |key: &str| format!("schema.registry.{key}");
+    let mut added = Properties::new();
+    for store in ["ssl.truststore.", "ssl.key"] {
+        if properties.iter().any(|(key, _)| key.starts_with(&for_registry(store))) {
+            continue;
+        }
+        let settings = properties.iter().filter(|(key, _)| key.starts_with(store));
+        added.extend(settings.map(|(key, value)| (for_registry(key), value.clone())));
+    }
+    added
 }
 
+/// Connects to each broker and to the schema registry of a profile, and prints what it finds.
 async fn test(name: &str) -> Result<(), Failure> {
     let profile = Profile::load(name).map_err(Failure::new)?;
     if let Some(brokers) = property(&profile.properties, BROKERS) {
         let mut cluster =
             tool::cluster(brokers, &profile.properties, "profiles")?.within(ANSWER_MAX);
-        let found = cluster.metadata(None, false).await?;
+        let metadata = cluster.metadata(None, false).await?;
         // The first address only leads to those that the brokers advertise.
-        for broker in &found.brokers {
+        for broker in &metadata.brokers {
             cluster.node(broker.node_id).await.map_err(|error| {
                 let why = format!("broker {} cannot be reached: {error}", broker.node_id);
                 Failure::new(format!("{why}. Check its advertised.listeners"))
             })?;
         }
-        let brokers = counted(found.brokers.len(), "broker");
-        let topics = counted(found.topics.len(), "topic");
-        let id = found.cluster_id.unwrap_or_default();
+        let brokers = counted(metadata.brokers.len(), "broker");
+        let topics = counted(metadata.topics.len(), "topic");
+        let id = metadata.cluster_id.unwrap_or_default();
         say(&format!("The cluster {id} answers. It has {brokers}, and you may see {topics}.\n"));
     }
+
     if registry::is_named(&profile.properties) {
         let catalog = registry::catalog(&profile.of_registry())?;
         let asked = catalog.source.call("GET", "/subjects", None).await;

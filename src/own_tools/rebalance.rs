@@ -27,6 +27,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, rebalance)
 }
 
+/// Plans the moves and prints them, and with `--execute` carries them out. `--cancel` and `--wait`
+/// act on the moves that are under way.
 async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let onto = command::ids(parsed, "add")?;
     let off = command::ids(parsed, "remove")?;
@@ -35,12 +37,15 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     if parsed.has("cancel") && (parsed.has("execute") || parsed.has("wait")) {
         return Err(Failure::misread("--cancel goes with neither --execute nor --wait"));
     }
-    let raises = parsed.has("replication-factor");
-    if raises != parsed.has("topic") || (raises && (parsed.has("add") || parsed.has("remove"))) {
+    let raises_factor = parsed.has("replication-factor");
+    if raises_factor != parsed.has("topic")
+        || (raises_factor && (parsed.has("add") || parsed.has("remove")))
+    {
         return Err(Failure::misread(
             "--topic and --replication-factor go together, without --add or --remove",
         ));
     }
+
     // Waiting for moves tolerates unreachable brokers for long, so first check within the usual timeout that one
     // answers.
     cluster.any().await?;
@@ -54,23 +59,28 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     }
     if parsed.has("wait") && !parsed.has("execute") {
         moving::follow(cluster).await?;
-        moving::clear_all_limits(cluster).await?;
+        moving::clear_all_throttles(cluster).await?;
         say("no partition moves\n");
         return Ok(0);
     }
+
     moving::check_idle(cluster).await?;
     let layout = look::layout_with_sizes(cluster, &goal.off).await?;
     let plan = match command::number(parsed, "replication-factor")? {
         Some(factor) => with_more_replicas(&layout, parsed.values("topic"), factor)?,
-        None => check(&layout, &goal).map(|()| vltava_planner::plan(&layout, &goal))?,
-    };
-    say(&match parsed.has("json") {
-        true => format!("{}\n", report::json(&layout, &plan, rate)),
-        false if raises && plan.targets.is_empty() => {
-            "nothing to do: they have these replicas\n".to_owned()
+        None => {
+            check(&layout, &goal)?;
+            vltava_planner::plan(&layout, &goal)
         }
-        false => text(&layout, &plan, rate),
-    });
+    };
+    if parsed.has("json") {
+        say(&format!("{}\n", report::json(&layout, &plan, rate)));
+    } else if raises_factor && plan.targets.is_empty() {
+        say("nothing to do: they have these replicas\n");
+    } else {
+        say(&text(&layout, &plan, rate));
+    }
+
     let code = if plan.stuck.is_empty() { 0 } else { FAILED };
     if plan.targets.is_empty() || !parsed.has("execute") {
         if !plan.targets.is_empty() && !parsed.has("json") {
@@ -90,8 +100,8 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
 fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result<Plan, Failure> {
     let factor = usize::try_from(factor).unwrap_or(usize::MAX);
     for topic in topics {
-        let own = layout.partitions.iter().filter(|(place, _)| place.topic == *topic);
-        match own.map(|(_, partition)| partition.replicas.len()).min() {
+        let partitions = layout.partitions.iter().filter(|(place, _)| place.topic == *topic);
+        match partitions.map(|(_, partition)| partition.replicas.len()).min() {
             None => {
                 let meant =
                     did_you_mean(topic, layout.partitions.keys().map(|place| &*place.topic));
@@ -104,9 +114,10 @@ fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result
             Some(_) => {}
         }
     }
-    let factor = |name: &str| topics.iter().any(|topic| topic == name).then_some(factor);
+
+    let factor_of = |name: &str| topics.iter().any(|topic| topic == name).then_some(factor);
     let targets =
-        factors::raised(layout, layout.brokers.keys().copied(), factor).map_err(Failure::new)?;
+        factors::raised(layout, layout.brokers.keys().copied(), factor_of).map_err(Failure::new)?;
     Ok(Plan { targets, stuck: Default::default() })
 }
 
@@ -132,19 +143,22 @@ fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
     }
 }
 
-// Writing to a string cannot fail.
+/// Formats a plan for a person: its cost, the load of each broker before and after, and the first
+/// moves. `rate` is the throttle in bytes per second.
 fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
-    let mut text = String::new();
     if plan.targets.is_empty() && plan.stuck.is_empty() {
         return "nothing to do: the load is even\n".to_owned();
     }
-    let cost = Cost::of(layout, &plan.targets);
+
+    let mut text = String::new();
+    let cost = Cost::new(layout, &plan.targets);
     let changing = counted(plan.targets.len(), "partition");
     let moving = counted(cost.replicas, "replica");
     let time = rate.map(|rate| format!(", at least {}", units::span(cost.time_ms(rate))));
     let bytes = units::size(cost.bytes);
     let time = time.unwrap_or_default();
     let _ = writeln!(text, "to change: {changing}; to move: {moving}, {bytes}{time}\n");
+
     let change = |before: String, after: String| {
         if before == after { before } else { format!("{before} -> {after}") }
     };
@@ -160,6 +174,7 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
     let headers = ["Broker", "Replicas", "Leaders", "Size"];
     text.push_str(&tool::table(&headers, &loads.iter().map(row).collect::<Vec<_>>()));
     text.push('\n');
+
     for (place, replicas) in plan.targets.iter().take(LISTED_MAX) {
         let before = layout.partitions.get(place).map(|partition| list(&partition.replicas));
         let _ = writeln!(text, "{place}: {} -> {}", before.unwrap_or_default(), list(replicas));

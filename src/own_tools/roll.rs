@@ -22,8 +22,10 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, roll)
 }
 
+/// Checks the command and the cluster, and then restarts the nodes one by one.
 async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let time_limit = rolling::time_limit(parsed)?;
+    // Refuse wrong ids before the cluster is asked.
     command::ids(parsed, "nodes")?;
     let template = parsed.value("restart").unwrap_or_default();
     if template.is_empty() && !parsed.has("dry-run") {
@@ -31,6 +33,7 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
             "--restart is missing: it names the command that restarts a node",
         ));
     }
+
     let seen = look::before_stop(cluster).await?;
     if seen.active().is_none() {
         // Refuse to roll: only the active controller can list the other controllers, so they would be skipped.
@@ -42,10 +45,11 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     for member in &left {
         order::command(template, member).map_err(Failure::misread)?;
     }
-    let harm = Harm::of(&seen, &layout, &left);
+    let harm = Harm::assess(&seen, &layout, &left);
     if parsed.has("dry-run") {
         return Ok(rehearse(parsed, &seen, left, &harm));
     }
+
     let accepts_harm = parsed.has("accept-harm");
     harm.refuse_unless(accepts_harm)?;
     let mut watcher = Watcher { cluster, controllers: None, time_limit };
@@ -55,24 +59,31 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
 }
 
-/// Prints the order, and the verdict of a real roll. Returns the exit code.
+/// For `--dry-run`: prints the order of the nodes, and whether a real roll would begin. Returns the
+/// exit code.
 fn rehearse(parsed: &Parsed, seen: &Seen, left: Vec<Member>, harm: &Harm) -> i32 {
     let refusal = |accepts_harm| {
-        let unhealthy = || format!("the cluster is not healthy:\n{}", seen.text().trim_end());
-        let refused = harm.refuse_unless(accepts_harm).err().map(|failure| failure.why);
-        refused.or_else(|| (seen.level() != Level::Healthy).then(unhealthy))
+        if let Err(failure) = harm.refuse_unless(accepts_harm) {
+            return Some(failure.why);
+        }
+        if seen.level() != Level::Healthy {
+            return Some(format!("the cluster is not healthy:\n{}", seen.text().trim_end()));
+        }
+        None
     };
     let verdict = refusal(parsed.has("accept-harm"));
     let (mut text, nodes) = report::plan(left, seen.active(), harm);
     text.extend(verdict.iter().map(|why| format!("a roll would not begin now: {why}\n")));
     let json = json!({"nodes": nodes, "refusal": verdict});
     say(&if parsed.has("json") { format!("{json}\n") } else { text });
+
     // Without a command, scripts ask for the list of outages, to decide on --accept-harm.
     let only_lists = !parsed.has("restart") && harm.unknown().is_none() && refusal(true).is_none();
     if verdict.is_none() || only_lists { 0 } else { FAILED }
 }
 
-/// Restarts the nodes that are `left`. The error is the problem at which it stops.
+/// Restarts the nodes in `left`, and moves each to `done` once it is back. Stops at the first
+/// problem, which is the error.
 async fn restart_all(
     watcher: &mut Watcher<'_>,
     template: &str,
@@ -84,9 +95,11 @@ async fn restart_all(
         let seen = watcher.await_healthy().await?;
         let Some(index) = order::next(left, seen.active()) else { return Ok(()) };
         let member = &left[index];
+
         // A roll may last for hours, in which topics are created and changed.
-        let harm = Harm::of(&seen, &layout_of(&seen), std::slice::from_ref(member));
+        let harm = Harm::assess(&seen, &layout_of(&seen), std::slice::from_ref(member));
         harm.refuse_unless(accepts_harm).map_err(|failure| failure.why)?;
+
         let Member { id, host, .. } = member;
         complain(&format!("node {id} ({host}) restarts\n"));
         let began = Instant::now();

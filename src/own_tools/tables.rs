@@ -39,10 +39,11 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed: &Parsed, cluster: &mut Cluster| {
         let executes = parsed.has("execute");
         for (change, options) in CHANGES.iter().filter(|(change, _)| !parsed.has(change)) {
-            if let Some(option) = options.iter().find(|it| parsed.has(it)) {
+            if let Some(option) = options.iter().find(|option| parsed.has(option)) {
                 return Err(Failure::misread(format!("--{option} needs --{change}")));
             }
         }
+
         let given = CHANGES.iter().filter_map(|&(change, _)| Some((change, parsed.value(change)?)));
         match Vec::from_iter(given)[..] {
             [] if !executes => Ok(list(&tables::list(cluster).await?, parsed.has("json"))),
@@ -58,16 +59,19 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
+/// Builds the task of `--erase`. The values come from a file, one in each line.
 fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
-    let file = parsed
-        .value("values")
-        .filter(|_| parsed.has("column"))
-        .ok_or_else(|| Failure::misread("--erase needs --column and --values"))?;
+    let file = match parsed.value("values") {
+        Some(file) if parsed.has("column") => file,
+        _ => return Err(Failure::misread("--erase needs --column and --values")),
+    };
+
     let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
     let bytes = std::fs::read(file).map_err(|error| wrong(&error.to_string()))?;
     let text = encoding::decode(&bytes)
         .filter(|text| !text.contains('\0'))
         .ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+
     let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
     // Spreadsheets add quotes, and a value with blanks or control characters needs them.
     let values = Vec::from_iter(
@@ -92,23 +96,25 @@ fn properties(parsed: &Parsed) -> Result<Task, Failure> {
     pairs.collect::<Result<_, _>>().map(Task::Set)
 }
 
-/// Repeats an order to the table's writer, wherever that moves. Any broker serves a table that has none.
+/// Sends `task` to the broker that writes the table `name`, and repeats it until that broker reports
+/// the outcome, following the writer if it moves. Any broker can serve a table without a writer.
 async fn order(
     cluster: &mut Cluster,
     name: &str,
     task: Task,
     executes: bool,
 ) -> Result<i32, Failure> {
-    let is_change = !matches!(&task, Task::Set(all) if all.is_empty());
+    let is_change = !matches!(&task, Task::Set(properties) if properties.is_empty());
     let order = Order { id: Uuid::random().to_string(), executes: executes && is_change, task };
+
     let mut answered_at = Instant::now();
     while answered_at.elapsed() < SILENCE_MAX {
-        let found = find(cluster, |known, _| known == name).await?;
-        let (_, table) = found.ok_or_else(|| Failure::new(format!("there is no table {name}")))?;
+        let (_, table) = find_by_name(cluster, name).await?;
         let broker = match table.mode.as_str() {
             "off" | "deleted" => cluster.node_ids().await?.into_iter().min(),
             _ => table.broker,
         };
+
         if let Some(broker) = broker {
             match tables::order(cluster, broker, name, &order).await {
                 Ok(Some(outcome)) => {
@@ -116,6 +122,7 @@ async fn order(
                     say(if is_change && !executes { UNCHANGED } else { "" });
                     return Ok(0);
                 }
+                // The broker is still working on it.
                 Ok(None) => answered_at = Instant::now(),
                 Err(error) if error.code().is_some() && !error.is_retriable() => {
                     return Err(error.into());
@@ -129,58 +136,72 @@ async fn order(
     Ok(UNANSWERED)
 }
 
-fn list(all: &[Status], as_json: bool) -> i32 {
-    let problems = all.iter().flat_map(|table| &table.problems);
+/// Prints the tables and their problems, and returns the exit code.
+fn list(tables: &[Status], as_json: bool) -> i32 {
+    let problems = tables.iter().flat_map(|table| &table.problems);
     if as_json {
-        say(&format!("{}\n", encode(&all)));
-    } else if all.is_empty() {
+        say(&format!("{}\n", encode(&tables)));
+    } else if tables.is_empty() {
         say(
             "There are no tables. A topic gets one with iceberg.mode=bytes or iceberg.mode=schema.\n",
         );
     } else {
-        say(&tool::table(&COLUMNS, &Vec::from_iter(all.iter().map(row))));
-        problems.clone().for_each(|problem| say(&format!("{}\n", problem.text)));
+        say(&tool::table(&COLUMNS, &Vec::from_iter(tables.iter().map(row))));
+        for problem in problems.clone() {
+            say(&format!("{}\n", problem.text));
+        }
     }
+
     let has = |severity| problems.clone().any(|problem| problem.severity == severity);
-    match (has(Severity::Attention), has(Severity::Unknown)) {
-        (true, _) => 1,
-        (false, true) => UNANSWERED,
-        (false, false) => 0,
+    if has(Severity::Attention) {
+        1
+    } else if has(Severity::Unknown) {
+        UNANSWERED
+    } else {
+        0
     }
 }
 
 fn row(table: &Status) -> Vec<String> {
-    let text = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
-    let writer = table.writer.as_ref().filter(|it| it.lag.is_some());
-    let lacking = table.entry.iter().flat_map(|it| it.lacking.values()).map(|it| it.total);
-    let figure = |of: fn(&Writing) -> Option<i64>| text(writer.and_then(of));
+    let text = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
+    let writer = table.writer.as_ref().filter(|writer| writer.lag.is_some());
+    let lacking =
+        table.entry.iter().flat_map(|entry| entry.lacking.values()).map(|lack| lack.total);
+    let figure = |read: fn(&Writing) -> Option<i64>| text(writer.and_then(read));
     vec![
         if table.name.is_empty() { text(None) } else { table.name.clone() },
         table.topic.clone(),
         table.mode.clone(),
         text(table.broker.map(i64::from)),
-        figure(|it| it.rows),
-        figure(|it| it.lag),
-        figure(|it| Some(it.rejected.total)),
-        text(writer.map(|it| it.missed.total).or(lacking.reduce(i64::saturating_add))),
+        figure(|writer| writer.rows),
+        figure(|writer| writer.lag),
+        figure(|writer| Some(writer.rejected.total)),
+        text(writer.map(|writer| writer.missed.total).or(lacking.reduce(i64::saturating_add))),
     ]
 }
 
+async fn find_by_name(cluster: &mut Cluster, name: &str) -> Result<(Entry, Status), Failure> {
+    find(cluster, |table_name, _| table_name == name)
+        .await?
+        .ok_or_else(|| Failure::new(format!("there is no table {name}")))
+}
+
+/// Finds the first table in the catalog whose name and entry pass `is_meant`.
 async fn find(
     cluster: &mut Cluster,
     is_meant: impl Fn(&str, &Entry) -> bool,
 ) -> Result<Option<(Entry, Status)>, Failure> {
-    let mut all = tables::list(cluster)
+    let mut entries = tables::list(cluster)
         .await?
         .into_iter()
         .filter_map(|table| Some((table.entry.clone()?, table)));
-    Ok(all.find(|(entry, table)| is_meant(&table.name, entry)))
+    Ok(entries.find(|(entry, table)| is_meant(&table.name, entry)))
 }
 
 async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result<i32, Failure> {
-    let found = find(cluster, |known, _| known == name).await?;
-    let (entry, table) = found.ok_or_else(|| Failure::new(format!("there is no table {name}")))?;
-    // Otherwise a new table would take the name at once, and the same command would drop that one too.
+    let (entry, table) = find_by_name(cluster, name).await?;
+    // If the topic still wrote a table, a new one would take the name at once, and the same command
+    // would drop that one too.
     if !["off", "deleted"].contains(&table.mode.as_str()) {
         return Err(Failure::new(format!(
             "{name} is being written: set iceberg.mode=off on {} first",
@@ -194,13 +215,18 @@ async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result
     change(cluster, name, &entry, None, executes).await
 }
 
+/// Makes a table's writer go on from a commit that somebody else has made. `file` is a metadata file
+/// of a table in the cluster's catalog, or the name of a table in an external catalog.
 async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i32, Failure> {
-    if let Some((entry, _)) = find(cluster, |name, it| it.is_external && name == file).await? {
+    if let Some((entry, _)) = find(cluster, |name, entry| entry.is_external && name == file).await?
+    {
         say(&format!("{file} goes on from the last commit in its catalog.\n"));
         let after = Entry { claimed: None, ..entry.clone() };
         return change(cluster, file, &entry, Some(&after), executes).await;
     }
-    let found = find(cluster, |_, it| !it.is_external && file.starts_with(&it.folder)).await?;
+
+    let found =
+        find(cluster, |_, entry| !entry.is_external && file.starts_with(&entry.folder)).await?;
     let why = "this is neither a file of a table in the cluster's catalog, nor the name of a table in another";
     let (entry, table) = found.ok_or_else(|| Failure::new(why))?;
     let present = entry.metadata.as_deref().unwrap_or("none");
@@ -216,6 +242,7 @@ async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i
     change(cluster, &table.name, &entry, Some(&after), executes).await
 }
 
+/// Replaces the table's entry `before` with `after`, or removes it, if `executes` is set.
 async fn change(
     cluster: &mut Cluster,
     name: &str,

@@ -18,11 +18,15 @@ pub(crate) fn run(args: &[String]) -> i32 {
         let ids = cluster.node_ids().await?;
         let mut brokers = BTreeMap::new();
         for &id in &ids {
-            match async { tenants::ask(&*cluster.node(id).await?).await }.await {
-                Ok(all) => drop(brokers.insert(id, all)),
+            let answer = async { tenants::ask(&*cluster.node(id).await?).await }.await;
+            match answer {
+                Ok(tenants) => {
+                    brokers.insert(id, tenants);
+                }
                 Err(error) => complain(&format!("broker {id} is left out: {error}\n")),
             }
         }
+
         say(&if parsed.has("json") {
             format!("{}\n", json!({"brokers": brokers}))
         } else {
@@ -32,25 +36,32 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
-/// A row for each tenant, with the broker on which it has the most.
+/// Formats a row for each tenant, with its figures from the broker on which it uses the most disk.
 fn text(brokers: &BTreeMap<NodeId, Vec<Tenant>>) -> String {
-    let mut all =
-        Vec::from_iter(brokers.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))));
-    all.sort_by_key(|(_, it)| (&it.prefix, std::cmp::Reverse(it.bytes)));
-    all.dedup_by_key(|(_, it)| it.prefix.clone());
-    if all.is_empty() {
+    let mut fullest = Vec::new();
+    for (id, tenants) in brokers {
+        fullest.extend(tenants.iter().map(|tenant| (id, tenant)));
+    }
+    fullest.sort_by_key(|(_, tenant)| (&tenant.prefix, std::cmp::Reverse(tenant.bytes)));
+    fullest.dedup_by_key(|(_, tenant)| tenant.prefix.clone());
+    if fullest.is_empty() {
         return "No tenant that this user may see has limits.\n".to_owned();
     }
-    let of = |used: String, limit: Option<String>| {
-        limit.map_or(used.clone(), |limit| format!("{used} of {limit}"))
+
+    let with_limit = |used: String, limit: Option<String>| match limit {
+        Some(limit) => format!("{used} of {limit}"),
+        None => used,
     };
-    let rows = Vec::from_iter(all.into_iter().map(|(id, it)| {
+    let rows = Vec::from_iter(fullest.into_iter().map(|(id, tenant)| {
         vec![
-            it.prefix.clone(),
-            of(it.partitions.to_string(), it.partitions_max.map(|it| it.to_string())),
-            of(size(it.bytes), it.bytes_max.map(size)),
+            tenant.prefix.clone(),
+            with_limit(
+                tenant.partitions.to_string(),
+                tenant.partitions_max.map(|limit| limit.to_string()),
+            ),
+            with_limit(size(tenant.bytes), tenant.bytes_max.map(size)),
             id.to_string(),
-            if it.is_full() { "refused" } else { "accepted" }.to_owned(),
+            if tenant.is_full() { "refused" } else { "accepted" }.to_owned(),
         ]
     }));
     super::mirrors::report::columns(

@@ -1,4 +1,5 @@
-//! `vltava undo`: lists destructive acts, takes some back, or erases deleted records for good.
+//! `vltava undo`: lists destructive changes, called acts, takes some back, or erases deleted records
+//! for good.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,39 +19,22 @@ use vltava_tools::{complain, say};
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
-        let only = |options: &[&str]| {
-            let mut all = [
-                "as",
-                "namesake-as",
-                "deleted-topics",
-                "force",
-                "execute",
-                "json",
-                "list",
-                "topic",
-            ]
-            .into_iter();
-            let wrong = all.find(|it| parsed.has(it) && !options.contains(it));
-            wrong.map_or(Ok(()), |it| {
-                Err(Failure::misread(format!("--{it} does not go with the rest of the line")))
-            })
-        };
         match (parsed.arguments.as_slice(), parsed.has("purge"), parsed.value("topic")) {
             ([], true, Some(topic)) => {
-                only(&["execute", "topic"])?;
+                allow_only(parsed, &["execute", "topic"])?;
                 purge(cluster, topic, parsed.has("execute")).await
             }
             ([], false, _) if !parsed.has("deleted-topics") => {
-                only(&["json", "list"])?;
+                allow_only(parsed, &["json", "list"])?;
                 list(&Survey::take(cluster, None).await.map_err(failure)?, parsed.has("json"));
                 Ok(0)
             }
             ([_], false, _) => {
-                only(&["as", "namesake-as", "force", "execute"])?;
+                allow_only(parsed, &["as", "namesake-as", "force", "execute"])?;
                 take_back(cluster, parsed).await
             }
             (_, false, _) => {
-                only(&["deleted-topics", "force", "execute"])?;
+                allow_only(parsed, &["deleted-topics", "force", "execute"])?;
                 take_back(cluster, parsed).await
             }
             _ => Err(Failure::misread("--purge needs --topic, and takes no act")),
@@ -58,56 +42,81 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
+/// Fails if the line has an option of this command that is not among `allowed`.
+fn allow_only(parsed: &Parsed, allowed: &[&str]) -> Result<(), Failure> {
+    for option in
+        ["as", "namesake-as", "deleted-topics", "force", "execute", "json", "list", "topic"]
+    {
+        if parsed.has(option) && !allowed.contains(&option) {
+            return Err(Failure::misread(format!(
+                "--{option} does not go with the rest of the line"
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn failure(error: ClientError) -> Failure {
     Failure { why: undo::reason(&error), ..error.into() }
 }
 
-/// Names are chosen by clients, and must not control the terminal.
-fn line(text: &str) {
+/// Prints a line without control characters: clients choose the names in it, and must not be able
+/// to control the terminal.
+fn say_line(text: &str) {
     say(&format!("{}\n", text.replace(char::is_control, "?")));
 }
 
+/// Prints the acts that can be seen, and on standard error the reasons why the list may be incomplete.
 fn list(survey: &Survey, as_json: bool) {
     if as_json {
         return say(&format!("{}\n", survey.to_json()));
     }
+
     let (now, window_ms) = survey.time_and_window();
     let entries = survey.entries();
     let width = entries.iter().map(|entry| entry.who.chars().count()).max().unwrap_or(0);
     for Entry { id, time, who, what, remark, .. } in &entries {
         let age = units::span(now - time);
-        let remark = remark.as_ref().map(|it| format!(" ({it})"));
-        line(&format!("{id}  {age:>7} ago  {who:width$}  {what}{}", remark.unwrap_or_default()));
+        let remark = remark.as_ref().map(|remark| format!(" ({remark})"));
+        say_line(&format!(
+            "{id}  {age:>7} ago  {who:width$}  {what}{}",
+            remark.unwrap_or_default()
+        ));
     }
+
     if window_ms == 0 {
-        line("Nothing is kept. To keep what is deleted for six hours:");
-        line(&format!(
+        say_line("Nothing is kept. To keep what is deleted for six hours:");
+        say_line(&format!(
             "  vltava configs --alter --entity-type brokers --entity-default --add-config {WINDOW}=21600000{}",
             vltava_tools::profiles::as_named()
         ));
     } else if entries.is_empty() {
-        line(&format!("Nothing was destroyed in the last {}.", units::span(window_ms)));
+        say_line(&format!("Nothing was destroyed in the last {}.", units::span(window_ms)));
     }
-    survey.notes().iter().for_each(|note| complain(&format!("{note}\n")));
+    for note in survey.notes() {
+        complain(&format!("{note}\n"));
+    }
 }
 
 /// The acts that the command line names, the newest first.
-fn chosen(all: &[Entry], parsed: &Parsed) -> Result<Vec<Entry>, Failure> {
-    let mut found = Vec::from_iter(parsed.arguments.iter().map(|wanted| Entry::find(all, wanted)));
+fn chosen(listed: &[Entry], parsed: &Parsed) -> Result<Vec<Entry>, Failure> {
+    let mut matches =
+        Vec::from_iter(parsed.arguments.iter().map(|wanted| Entry::find(listed, wanted)));
     if let Some(text) = parsed.value("deleted-topics") {
         let pattern = IncludeList::new(text).map_err(|thrown| Failure::misread(thrown.message))?;
         let deleted =
-            all.iter().filter(|entry| entry.is_deletion()).map(|entry| entry.subject.as_str());
+            listed.iter().filter(|entry| entry.is_deletion()).map(|entry| entry.subject.as_str());
         for name in BTreeSet::from_iter(deleted) {
             if pattern.includes(name)? {
-                found.push(Entry::find_deletion(all, name));
+                matches.push(Entry::find_deletion(listed, name));
             }
         }
-        if found.is_empty() {
+        if matches.is_empty() {
             return Err(Failure::new(format!("no deleted topic in the list matches {text}")));
         }
     }
-    let mut entries = found.into_iter().collect::<Result<Vec<_>, _>>().map_err(Failure::new)?;
+
+    let mut entries = matches.into_iter().collect::<Result<Vec<_>, _>>().map_err(Failure::new)?;
     // Of two acts on one thing, the later one must be taken back first.
     entries.sort_by_key(|entry| (Reverse(entry.time), &entry.id));
     entries.dedup_by_key(|entry| &entry.id);
@@ -133,36 +142,48 @@ async fn plan(
             plans.push((entry, plan));
         }
         // Brokers sync the logs of a deleted topic first, which takes a moment.
-        let may_pass =
+        let is_retriable =
             plans.iter().any(|(_, plan)| plan.as_ref().is_err_and(ClientError::is_retriable));
-        if !may_pass || !pause.again().await {
+        if !is_retriable || !pause.again().await {
             return Ok(plans);
         }
     }
 }
 
+/// Prints the plan for each act that the command line names, and with `--execute` carries the plans
+/// out. Warnings, and acts that cannot be undone, must be accepted with `--force`.
 async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failure> {
-    let all = plan(cluster, parsed).await?;
-    let count = all.len();
+    let planned = plan(cluster, parsed).await?;
+    let count = planned.len();
     let mut plans = Vec::new();
-    for (entry, plan) in all {
+    for (entry, plan) in planned {
         match plan {
             Err(error) if count == 1 => return Err(failure(error)),
-            Err(error) => {
-                line(&format!("Cannot undo {}: {}: {}", entry.id, entry.what, undo::reason(&error)))
-            }
+            Err(error) => say_line(&format!(
+                "Cannot undo {}: {}: {}",
+                entry.id,
+                entry.what,
+                undo::reason(&error)
+            )),
             Ok(plan) => {
-                line(&format!("Undo {}: {}", entry.id, entry.what));
-                plan.lines.iter().for_each(|step| line(&format!("  {step}")));
-                plan.acls().iter().for_each(|acl| line(&format!("    {}", in_words(acl))));
-                plan.doubts.iter().for_each(|doubt| line(&format!("  Warning: {doubt}.")));
+                say_line(&format!("Undo {}: {}", entry.id, entry.what));
+                for step in &plan.lines {
+                    say_line(&format!("  {step}"));
+                }
+                for acl in plan.acls() {
+                    say_line(&format!("    {}", in_words(acl)));
+                }
+                for doubt in &plan.doubts {
+                    say_line(&format!("  Warning: {doubt}."));
+                }
                 plans.push((entry, plan));
             }
         }
     }
+
     let has_warnings = plans.len() < count || plans.iter().any(|(_, plan)| !plan.doubts.is_empty());
     if !has_warnings && plans.iter().all(|(_, plan)| plan.lines.is_empty()) {
-        line("Nothing is left to undo.");
+        say_line("Nothing is left to undo.");
         return Ok(0);
     }
     if (has_warnings && !parsed.has("force")) || !parsed.has("execute") {
@@ -171,48 +192,52 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
         } else {
             "--execute does"
         };
-        line(&format!("Nothing has changed. {options} this."));
+        say_line(&format!("Nothing has changed. {options} this."));
         return Ok(if parsed.has("execute") || plans.len() < count { FAILED } else { 0 });
     }
+
     let mut done = 0;
     for (entry, plan) in plans {
         match plan.execute(cluster).await {
             Ok(steps) => {
-                steps.iter().for_each(|step| line(&format!("  Since the plan: {step}")));
+                for step in steps {
+                    say_line(&format!("  Since the plan: {step}"));
+                }
                 done += 1;
             }
             Err(error) if count == 1 => return Err(failure(error)),
-            Err(error) => line(&format!("Not done: {}: {}", entry.what, undo::reason(&error))),
+            Err(error) => say_line(&format!("Not done: {}: {}", entry.what, undo::reason(&error))),
         }
     }
     if done < count {
         return Err(Failure::new(format!("only {done} of {count} acts are undone")));
     }
-    line("Done.");
+    say_line("Done.");
     Ok(0)
 }
 
+/// Prints where deleted records of `topic` still are, and if `executes` is set has them erased.
+/// Succeeds only if the erasure is proved.
 async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32, Failure> {
     let survey = Survey::take(cluster, Some(topic)).await.map_err(failure)?;
-    line(&format!("Erase for good all that was deleted from {topic}, or set aside:"));
-    survey
-        .traces()
-        .iter()
-        .chain(&survey.gaps)
-        .chain(&survey.in_table())
-        .for_each(|trace| line(&format!("  {trace}")));
+    say_line(&format!("Erase for good all that was deleted from {topic}, or set aside:"));
+    for trace in survey.traces().iter().chain(&survey.gaps).chain(&survey.in_table()) {
+        say_line(&format!("  {trace}"));
+    }
     for restored in survey.restored_from(topic) {
-        line(&format!(
+        say_line(&format!(
             "  Not erased: {restored} was restored from {topic}, and may have them. Delete and purge it too."
         ));
     }
+
     if !executes {
         if !survey.gaps.is_empty() {
-            line("The purge cannot be proved until all brokers answer.");
+            say_line("The purge cannot be proved until all brokers answer.");
         }
-        line("Nothing has changed. --execute does this.");
+        say_line("Nothing has changed. --execute does this.");
         return Ok(0);
     }
+
     let left = undo::purge(cluster, topic).await.map_err(failure)?;
     if !left.is_empty() {
         let advice =
@@ -223,12 +248,12 @@ async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32
         )));
     }
     if !survey.knows(topic) {
-        line(&format!(
+        say_line(&format!(
             "No broker knows of a topic {topic}, or has anything of it. Check the name."
         ));
         return Ok(0);
     }
-    line(
+    say_line(
         "Done: no broker has them. Backups, mirrors, dead letters and restored topics have their own copies.",
     );
     Ok(0)

@@ -1,5 +1,7 @@
-//! The files of backups in a bucket, for a user who may lack the right to list it. S3 then answers "denied" for a file
-//! that is not there.
+//! The files of backups in a bucket, for a user who may lack the right to list it.
+//!
+//! Without that right, S3 answers "denied" for a file that does not exist. To tell this from a real
+//! denial, a writer stores a probe file once and tries to read it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -28,10 +30,13 @@ impl Bucket {
         Self { store, is_writer, has_probed: Cell::new(false), unseen: RefCell::default() }
     }
 
+    /// Writes a file. One that was only assumed to be missing is written on the condition that it
+    /// does not exist, if the store supports that.
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         if !self.unseen.borrow().contains(name) {
             return self.store.put(name, bytes).await;
         }
+
         let outcome = match self.store.put_new(name, bytes.clone()).await {
             // After any other refusal the file may exist.
             Err(Error::Unsupported(_)) => self.store.put(name, bytes).await,
@@ -72,14 +77,16 @@ impl Bucket {
     /// Fails unless a denial means that there is no such file.
     async fn check_missing(&self, denial: &str) -> Result<(), Error> {
         if self.is_writer && !self.has_probed.get() {
-            if let Err(away @ Error::Unavailable(_)) =
+            // Other errors are ignored: reading the probe shows what this user may do.
+            if let Err(error @ Error::Unavailable(_)) =
                 self.store.put(PROBE, "vltava\n".into()).await
             {
-                return Err(away);
+                return Err(error);
             }
             let found = self.store.find(PROBE, None, FILE_BYTES_MAX).await?;
             self.has_probed.set(matches!(found, Found::Object(_)));
         }
+
         if self.has_probed.get() {
             Ok(())
         } else {

@@ -36,7 +36,7 @@ pub(super) struct PartitionBackup<'a> {
     /// The progress file; none if no later backup may reuse this partition's files.
     pub(super) progress: Option<&'a mut Progress>,
     pub(super) is_compacted: bool,
-    /// Whether a record that says that its fields are masked ends the copy.
+    /// Whether to fail at a record whose header says that its fields are masked.
     pub(super) refuses_masked: bool,
     /// The master keys, and the name of the key for this partition's files.
     pub(super) master: Option<(&'a MasterKeys, &'a str)>,
@@ -44,50 +44,59 @@ pub(super) struct PartitionBackup<'a> {
 }
 
 impl PartitionBackup<'_> {
-    /// Adds the new records to the `files` of earlier backups, which have read up to `saved_end`.
+    /// Copies the committed records that the `files` of earlier backups lack, and returns all files.
+    /// `saved_end` is the offset up to which the previous backup has read.
     pub(super) async fn copy(
         mut self,
         mut files: Vec<File>,
         saved_end: Option<Offset>,
     ) -> Result<Partition, Exception> {
-        let at = self.at;
-        let start = offset(self.cluster, at, EARLIEST).await?;
-        let mut end = offset(self.cluster, at, LATEST).await?;
+        let partition = self.at;
+        let start = offset(self.cluster, partition, EARLIEST).await?;
+        let mut end = offset(self.cluster, partition, LATEST).await?;
         if let Some(saved_end) = saved_end.max(files.last().map(|last| last.until)) {
             self.tell_deleted(saved_end, start);
         }
+
         files.retain(|file| file.until > start);
-        let mut reader = Reader::new(at);
-        if !self.can_take_up(&mut reader, &files, start..end).await? {
+        let mut reader = Reader::new(partition);
+        if !self.can_reuse(&mut reader, &files, start..end).await? {
             files = Vec::new();
-            reader = Reader::new(at);
+            reader = Reader::new(partition);
         }
+
         let mut next = files.last().map_or(start, |last| last.until);
         let mut pending = Pending { from: next, ..Pending::default() };
         while next < end {
             match reader.fetch(self.cluster, next, FETCH_BYTES).await {
                 Ok(fetched) => {
-                    // Compaction may have removed a key's value in favour of a newer one beyond `end`, so read further.
+                    // Compaction may have removed a key's value in favour of a newer one beyond `end`,
+                    // so read further.
                     if self.is_compacted && fetched.has_holes {
                         end = end.max(fetched.end);
                     }
-                    next = pending.take(&fetched.chunk, end)?;
+                    next = pending.add_records(&fetched.chunk, end)?;
                     if pending.is_masked && self.refuses_masked {
-                        return Err(masked_refusal(&at.topic).into());
+                        return Err(masked_refusal(&partition.topic).into());
                     }
+                    // A file's range covers only fetched batches, not a gap that the leader reported.
                     if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
                         pending.until = next.min(end);
                     }
                 }
                 Err(error) if is_out_of_range(&error) => {
-                    let first =
-                        next_after_gap(at, next, offset(self.cluster, at, EARLIEST).await?)?;
+                    let first = next_after_gap(
+                        partition,
+                        next,
+                        offset(self.cluster, partition, EARLIEST).await?,
+                    )?;
                     self.tell_deleted(next, first.min(end));
                     next = first;
-                    reader = Reader::new(at);
+                    reader = Reader::new(partition);
                 }
                 Err(error) => return Err(error.into()),
             }
+
             if pending.bytes.len() >= FILE_BYTES || (next >= end && !pending.bytes.is_empty()) {
                 let following = Pending { from: next, ..Pending::default() };
                 files.push(self.store(std::mem::replace(&mut pending, following)).await?);
@@ -99,28 +108,30 @@ impl PartitionBackup<'_> {
         Ok(Partition { start, end, files })
     }
 
+    /// Reports that the offsets `from..until` were deleted before they were copied, if there are any.
     fn tell_deleted(&mut self, from: Offset, until: Offset) {
         if from < until {
-            let at = self.at;
+            let partition = self.at;
             let last = until - 1;
             (self.tell)(format!(
-                "{at}: offsets {from} to {last} were deleted before they could be backed up"
+                "{partition}: offsets {from} to {last} were deleted before they could be backed up"
             ));
         }
     }
 
     /// Whether the files of earlier backups can be reused: all exist, and their records match the partition's.
-    async fn can_take_up(
+    async fn can_reuse(
         &mut self,
         reader: &mut Reader<'_>,
         files: &[File],
-        log: std::ops::Range<Offset>,
+        log_range: std::ops::Range<Offset>,
     ) -> Result<bool, Exception> {
         let Some(last) = files.last() else { return Ok(true) };
-        if last.last < log.start {
+        if last.last < log_range.start {
             return Ok(false);
         }
-        let problem = if last.until > log.end || !self.has_last_of(reader, last).await? {
+
+        let problem = if last.until > log_range.end || !self.has_last_record(reader, last).await? {
             "it no longer has records that earlier backups have, as after an unclean election"
         } else if self.place.lacks(files).await? {
             "files of earlier backups are missing"
@@ -133,7 +144,7 @@ impl PartitionBackup<'_> {
 
     /// Whether the partition still has the last record of `file`. A cluster that has started from old disks uses the
     /// same leader epochs again, so the content counts too.
-    async fn has_last_of(
+    async fn has_last_record(
         &mut self,
         reader: &mut Reader<'_>,
         file: &File,
@@ -142,33 +153,49 @@ impl PartitionBackup<'_> {
             Err(error) if is_out_of_range(&error) => return Ok(false),
             fetched => fetched?,
         };
+
         let mut is_there = false;
         fetched.chunk.records(|header, record| {
-            is_there = (record.offset, header.partition_leader_epoch) == (file.last, file.epoch)
+            is_there = record.offset == file.last
+                && header.partition_leader_epoch == file.epoch
                 && file.last_crc.is_none_or(|crc| crc == fingerprint(record));
             ControlFlow::Break(())
         })?;
         Ok(is_there)
     }
 
+    /// Writes the pending batches as a file, encrypted if there is a master key, and returns its
+    /// entry for the manifest.
     async fn store(&self, pending: Pending) -> Result<File, Exception> {
         let Pending { bytes, from, until, last, epoch, is_masked } = pending;
         let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
         let mut bytes = Bytes::from(bytes);
         let mut last_crc = None;
-        let mut key = None;
         Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
             last_crc = Some(fingerprint(record));
             ControlFlow::Break(())
         })?;
-        if let Some(master) = self.master {
-            let (stored, wrapped) = encrypted::encrypt(master, &name, &bytes)?;
+
+        let mut key = None;
+        if let Some((keys, master)) = self.master {
+            let (stored, wrapped) = encrypted::encrypt(keys, master, &name, &bytes)?;
             bytes = stored.into();
             key = Some(wrapped);
         }
+
         self.place.put(&name, &bytes).await?;
-        let (bytes, crc) = (bytes.len() as u64, checksum(&bytes));
-        Ok(File { name, until, last, epoch, last_crc, bytes, crc, key, is_masked })
+        let crc = checksum(&bytes);
+        Ok(File {
+            name,
+            until,
+            last,
+            epoch,
+            last_crc,
+            bytes: bytes.len() as u64,
+            crc,
+            key,
+            is_masked,
+        })
     }
 }
 
@@ -180,13 +207,20 @@ pub(super) fn masked_refusal(topic: &str) -> ClientError {
     ClientError::Api(ApiError::new(ErrorCode::PolicyViolation, why))
 }
 
-/// The offset to go on from if there is no record at `next`, and the partition begins at `first`.
-fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Offset, Exception> {
+/// Returns the offset to go on from, after a fetch at `next` was out of range and the partition was
+/// found to begin at `first`.
+fn next_after_gap(
+    partition: &TopicPartition,
+    next: Offset,
+    first: Offset,
+) -> Result<Offset, Exception> {
     // Either retention has overtaken the backup, or an unclean election has truncated the log.
     if first > next {
         Ok(first)
     } else {
-        Err(Exception::plain(format!("{at} has lost records during the backup: run it again")))
+        Err(Exception::plain(format!(
+            "{partition} has lost records during the backup: run it again"
+        )))
     }
 }
 
@@ -206,12 +240,14 @@ struct Pending {
 impl Pending {
     /// Adds the committed records of `chunk` before `end`, in the same batches but without producer ids and sequences.
     /// Returns the offset to continue from.
-    fn take(&mut self, chunk: &Chunk, end: Offset) -> Result<Offset, ClientError> {
+    fn add_records(&mut self, chunk: &Chunk, end: Offset) -> Result<Offset, ClientError> {
+        // The batch that is being rebuilt, with the base offset of its original.
         let mut current: Option<(Offset, BatchBuilder)> = None;
         let next = chunk.records(|header, record| {
             if record.offset >= end {
                 return ControlFlow::Break(());
             }
+
             if current.as_ref().is_none_or(|(base, _)| *base != header.base_offset) {
                 let codec = header.codec().unwrap_or_default();
                 let builder = BatchBuilder::new().base_offset(record.offset).compression(codec);
@@ -222,6 +258,7 @@ impl Pending {
             if let Some((_, builder)) = &mut current {
                 builder.append_record(record);
             }
+
             self.is_masked |= header::is_masked(record);
             self.last = record.offset;
             self.epoch = header.partition_leader_epoch;
@@ -263,7 +300,7 @@ mod tests {
         let chunk = Chunk::new(TopicPartition::new("t", 0), 0, bytes.concat().into());
         let chunk = chunk.without(Some(vec![aborted]));
         let mut pending = Pending::default();
-        assert_eq!(pending.take(&chunk, 3).ok(), Some(4));
+        assert_eq!(pending.add_records(&chunk, 3).ok(), Some(4));
         let batches: Vec<_> =
             split(&pending.bytes).map(|batch| *batch.expect("it is valid").header()).collect();
         assert_eq!(batches.len(), 1, "the last one lies behind the end");

@@ -18,9 +18,11 @@ pub(super) fn master_keys(parsed: &Parsed) -> Result<Option<MasterKeys>, Excepti
     Ok(Some(MasterKeys::of(file.map_err(Exception::plain)?)))
 }
 
-/// The stored form of the batches for the file `name`, and its key.
+/// Encrypts the `batches` of the file `name` with a new data key, which the master key named `master`
+/// wraps. Returns the bytes to store, and the wrapped key.
 pub(super) fn encrypt(
-    (keys, master): (&MasterKeys, &str),
+    keys: &MasterKeys,
+    master: &str,
     name: &str,
     batches: &[u8],
 ) -> Result<(Vec<u8>, FileKey), Exception> {

@@ -7,18 +7,22 @@ use vltava_protocol::types::TopicPartition;
 /// until the deadline.
 pub(super) async fn at_leader<T>(
     cluster: &mut Cluster,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     mut attempt: impl AsyncFnMut(&Cluster, &Connection) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    let mut once = async |cluster: &mut Cluster| {
-        let leader = cluster.find_leader(at).await?;
+    let mut attempt_once = async |cluster: &mut Cluster| {
+        let leader = cluster.find_leader(partition).await?;
         let connection = cluster.node(leader).await?;
         attempt(cluster, &connection).await
     };
-    let outcome = cluster.retry(async |cluster| {
-        once(cluster).await.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
-    });
-    outcome.await
+    cluster
+        .retry(async |cluster| {
+            attempt_once(cluster)
+                .await
+                .inspect_err(|_| cluster.forget_leader(partition))
+                .map_err(timeout_as_disconnect)
+        })
+        .await
 }
 
 /// Whether each partition of a topic has a leader.
@@ -29,7 +33,7 @@ pub(super) async fn is_led(cluster: &mut Cluster, topic: &str) -> Result<bool, C
 }
 
 /// Treats a timeout as a disconnect: the leader may have died, so the request is retried with a new one.
-pub(super) fn lost(error: ClientError) -> ClientError {
+pub(super) fn timeout_as_disconnect(error: ClientError) -> ClientError {
     match error {
         ClientError::Timeout(why) => ClientError::Disconnected(std::io::Error::other(why)),
         other => other,

@@ -31,7 +31,7 @@ pub(super) const INHERITED: [&str; 6] = [
 /// How long restored records are kept if they are older than their topic's retention.
 const GRACE_MS: Millis = 24 * 60 * 60 * 1000;
 
-/// New values of settings; none for the cluster's default.
+/// New values of settings by name. `None` means the cluster's default.
 pub(super) type Changes = BTreeMap<String, Option<String>>;
 
 /// Whether this setting could make a topic refuse its restored records. Such settings are set after the restore.
@@ -65,22 +65,35 @@ impl<'a> Limits<'a> {
         let guards = topic.configs.iter().filter(|(name, _)| is_guard(name));
         let afterwards =
             guards.map(|(name, value)| (name.clone(), Some(value.clone()))).collect_map();
-        let (due, raised) = Default::default();
-        let mut limits = Self { topic, keeps_retention, present, due, afterwards, raised };
+        let mut limits = Self {
+            topic,
+            keeps_retention,
+            present,
+            due: Changes::new(),
+            afterwards,
+            raised: BTreeMap::new(),
+        };
+
+        // Where this cluster's defaults keep less than those of the backed-up one, use the latter.
         for (name, value) in &topic.inherited {
-            let Some(here) = limits.present.get(name) else { continue };
-            if (name == TIMESTAMPS && here != value) || number(here) < number(value) {
+            let Some(current) = limits.present.get(name) else { continue };
+            if (name == TIMESTAMPS && current != value) || parse_limit(current) < parse_limit(value)
+            {
                 limits.set(name, value.clone());
             }
         }
+
         // With `LogAppendTime`, the leader would overwrite all timestamps with the time of the restore.
         if limits.present.get(TIMESTAMPS).is_some_and(|clock| clock != "CreateTime") {
-            limits.lift(TIMESTAMPS, "CreateTime".to_owned());
+            limits.override_during_restore(TIMESTAMPS, "CreateTime".to_owned());
         }
-        let sizes =
-            topic.partitions.iter().map(|one| one.files.iter().map(|file| file.bytes).sum());
+
+        let sizes = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.files.iter().map(|file| file.bytes).sum());
         let largest: u64 = sizes.max().unwrap_or(0);
-        limits.retain(RETENTION_BYTES, i64::try_from(largest).unwrap_or(i64::MAX), 0);
+        limits.raise_retention(RETENTION_BYTES, i64::try_from(largest).unwrap_or(i64::MAX), 0);
         limits
     }
 
@@ -88,11 +101,11 @@ impl<'a> Limits<'a> {
     pub(super) fn admit(&mut self, times: &RangeInclusive<Millis>, now: Millis) {
         let age = now.saturating_sub(*times.start());
         let lead = times.end().saturating_sub(now);
-        self.retain(RETENTION_MS, age, GRACE_MS);
+        self.raise_retention(RETENTION_MS, age, GRACE_MS);
         // Add a margin to the allowed timestamp age: the records get older during the restore.
         for (name, distance) in [(BEFORE_MAX, age.saturating_add(GRACE_MS)), (AFTER_MAX, lead)] {
             if self.is_below(name, distance) {
-                self.lift(name, i64::MAX.to_string());
+                self.override_during_restore(name, i64::MAX.to_string());
             }
         }
     }
@@ -111,7 +124,7 @@ impl<'a> Limits<'a> {
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         self.raised.iter().map(|(name, former)| {
             let topic = &self.topic.name;
-let value = self.present.get(*name).map_or("", |it| it);
+let value = self.present.get(*name).map_or("", |value| value);
             format!(
                 "{topic}: {name} is {value} now, because {former} would delete restored records at once. To set it \
                  back: vltava configs --alter --topic {topic} --add-config {name}={former}{}",
@@ -121,7 +134,10 @@ let value = self.present.get(*name).map_or("", |it| it);
     }
 
     fn is_below(&self, name: &str, needed: i64) -> bool {
-        self.present.get(name).and_then(|value| number(value)).is_some_and(|limit| limit < needed)
+        self.present
+            .get(name)
+            .and_then(|value| parse_limit(value))
+            .is_some_and(|limit| limit < needed)
     }
 
     fn set(&mut self, name: &str, value: String) {
@@ -130,16 +146,18 @@ let value = self.present.get(*name).map_or("", |it| it);
     }
 
     /// Overrides a topic setting until all records are restored.
-    fn lift(&mut self, name: &str, value: String) {
-        let own = self.topic.configs.get(name).cloned();
-        let wanted = self.due.get(name).cloned().unwrap_or(own);
+    fn override_during_restore(&mut self, name: &str, value: String) {
+        let saved = self.topic.configs.get(name).cloned();
+        let wanted = self.due.get(name).cloned().unwrap_or(saved);
         self.afterwards.entry(name.to_owned()).or_insert(wanted);
         self.set(name, value);
     }
 
-    /// Raises a limit of retention that is below `needed`.
-    fn retain(&mut self, name: &'static str, needed: i64, margin: i64) {
-        let deletes = self.present.get("cleanup.policy").is_none_or(|it| it.contains("delete"));
+    /// If the retention limit `name` is below `needed`, raises it to `needed + margin`, unless the
+    /// topic deletes nothing or the user wants its retention kept.
+    fn raise_retention(&mut self, name: &'static str, needed: i64, margin: i64) {
+        let deletes =
+            self.present.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
         if deletes && !self.keeps_retention && self.is_below(name, needed) {
             let former = self.present.get(name).cloned().unwrap_or_default();
             self.raised.entry(name).or_insert(former);
@@ -149,25 +167,26 @@ let value = self.present.get(*name).map_or("", |it| it);
 }
 
 /// Parses a limit. A negative one means unlimited.
-fn number(text: &str) -> Option<i64> {
+fn parse_limit(text: &str) -> Option<i64> {
     text.parse().ok().map(|limit: i64| if limit < 0 { i64::MAX } else { limit })
 }
 
-/// The values of a topic's settings on a partition's leader. Waits until the leader has those of `awaited`.
+/// Reads a topic's settings from a partition's leader. Waits until the leader has the values in
+/// `awaited`.
 pub(super) async fn present(
     cluster: &mut Cluster,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     awaited: &Changes,
 ) -> Result<BTreeMap<String, String>, ClientError> {
-    let values = at_leader(cluster, at, async |_, leader| {
-        let request = settings::describe_request(TOPIC, [&at.topic], Scope::All);
-        let found = settings::described(leader.ask(&request).await?)?;
-        let values = found.into_iter().filter_map(|one| Some((one.name, one.value?)));
+    let values = at_leader(cluster, partition, async |_, leader| {
+        let request = settings::describe_request(TOPIC, [&partition.topic], Scope::All);
+        let configs = settings::described(leader.ask(&request).await?)?;
+        let values = configs.into_iter().filter_map(|config| Some((config.name, config.value?)));
         let values = values.collect_map();
         match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
             None => Ok(values),
             Some((name, _)) => {
-                let why = format!("the leader of {at} has not received the new {name}");
+                let why = format!("the leader of {partition} has not received the new {name}");
                 Err(ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why)))
             }
         }
@@ -185,6 +204,7 @@ pub(super) async fn apply(
         return Ok(());
     }
     alter(cluster, &topic.name, changes).await?;
+
     let mut asked = BTreeSet::new();
     for partition in (0..).take(topic.partitions.len()) {
         if cluster.leader(&topic.name, partition).is_none_or(|leader| asked.insert(leader)) {

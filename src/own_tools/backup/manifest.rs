@@ -24,7 +24,8 @@ pub(super) struct Manifest {
     pub(super) groups: BTreeMap<String, Vec<Position>>,
     pub(super) acls: Vec<Acl>,
     pub(super) quotas: Vec<Quota>,
-    /// The schemas by which topics were masked; none if no topic was, or if they are unknown.
+    /// The schemas that define the masks of topics. `None` if no topic is masked, or if the schemas
+    /// could not be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) schemas: Option<vltava_registry::Fingerprints>,
 }
@@ -148,7 +149,7 @@ impl Topic {
     /// whose store was slow.
     pub(super) fn may_have_holes(&self, file: &File) -> bool {
         let diskless = self.configs.get("diskless.enable");
-        file.last_crc.is_none() && diskless.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        file.last_crc.is_none() && diskless.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Whether the topic is compacted, so that records vanish from the middle of its partitions.

@@ -1,4 +1,5 @@
-//! Keeps a restored topic masked. Its setting only names tags: the registry must also have the schemas with them.
+//! Makes sure that a restored topic stays masked. Its setting only names tags, so the registry must
+//! also have the schemas that put these tags on fields.
 
 use std::ops::ControlFlow;
 
@@ -29,7 +30,7 @@ fn is_needed(topics: &[&Topic], subject: &str) -> bool {
     topics.iter().any(|topic| depends_on(&topic.name, &topic.configs, subject))
 }
 
-/// The topic of the cluster's registry; the usual one if this user may not ask.
+/// The name of the topic of the cluster's registry, or the default name if this user may not ask.
 async fn registry_topic(cluster: &mut Cluster) -> String {
     const KEY: &str = "schema.registry.topic";
     let asking = async {
@@ -39,6 +40,7 @@ async fn registry_topic(cluster: &mut Cluster) -> String {
     asking.await.unwrap_or_else(|| schemas::TOPIC.to_owned())
 }
 
+/// Applies records of the registry's topic to `state`, and returns the offset after them.
 fn apply(state: &mut State, chunk: &Chunk) -> Result<Offset, ClientError> {
     if state.bytes() > STATE_BYTES_MAX {
         return Err(ClientError::Protocol(format!(
@@ -54,17 +56,19 @@ fn apply(state: &mut State, chunk: &Chunk) -> Result<Offset, ClientError> {
 
 /// Reads the cluster's registry from its topic.
 pub(super) async fn registry(cluster: &mut Cluster) -> Result<State, ClientError> {
-    let at = TopicPartition::new(registry_topic(cluster).await, 0);
+    let partition = TopicPartition::new(registry_topic(cluster).await, 0);
     let mut state = State::default();
-    for topic in cluster.metadata(Some(std::slice::from_ref(&at.topic)), false).await?.topics {
+    for topic in cluster.metadata(Some(std::slice::from_ref(&partition.topic)), false).await?.topics
+    {
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(state);
         }
         ClientError::check(topic.error_code, None)?;
     }
-    let mut next = offset(cluster, &at, EARLIEST).await?;
-    let end = offset(cluster, &at, LATEST).await?;
-    let mut reader = Reader::new(&at);
+
+    let mut next = offset(cluster, &partition, EARLIEST).await?;
+    let end = offset(cluster, &partition, LATEST).await?;
+    let mut reader = Reader::new(&partition);
     while next < end {
         next = apply(&mut state, &reader.fetch(cluster, next, FETCH_BYTES).await?.chunk)?;
     }
@@ -83,17 +87,21 @@ pub(super) async fn fingerprints(
     Ok(Some(registry(cluster).await?.fingerprints(&|subject| is_needed(&masked, subject))))
 }
 
-/// Fails unless the cluster will have all schemas by which `topics` were masked.
+/// Fails unless, after the restore, the cluster will have all schemas that define the masks of
+/// `topics`. `--trust-schemas` skips the check.
 pub(super) async fn check(
     cluster: &mut Cluster,
-    (place, manifest): (&Place, &Manifest),
+    place: &Place,
+    manifest: &Manifest,
     topics: &[&Topic],
     wanted: &Wanted,
 ) -> Result<(), Exception> {
+    if wanted.trusts_schemas {
+        return Ok(());
+    }
     let masked: Vec<_> = topics.iter().copied().filter(|topic| is_masked(topic)).collect();
-    let Some(first) = masked.first().filter(|_| !wanted.trusts_schemas) else { return Ok(()) };
+    let Some(first) = masked.first() else { return Ok(()) };
     let name = registry_topic(cluster).await;
-    let mut saved = None;
     let refusal = |topic: &Topic, why: String| {
         Exception::plain(format!(
             "nothing is restored: {} has masked fields, which every reader might see, because {why}.\nRestore {name} \
@@ -101,6 +109,9 @@ pub(super) async fn check(
             topic.name
         ))
     };
+
+    // Read the registry as the backup has it, if it has it.
+    let mut saved = None;
     let stored = manifest.topics.iter().find(|topic| topic.name == name);
     if let Some(partition) = stored.and_then(|topic| topic.partitions.first()) {
         let state = saved.insert(State::default());
@@ -109,21 +120,26 @@ pub(super) async fn check(
             apply(state, &Chunk::new(TopicPartition::new(&name, 0), partition.start, bytes))?;
         }
     }
-    let of_saved =
-        || saved.as_ref().map(|it| it.fingerprints(&|subject| is_needed(&masked, subject)));
-    let needed =
-        manifest.schemas.clone().or_else(of_saved).ok_or_else(|| {
-            refusal(first, "the backup does not say which schemas it had".to_owned())
-        })?;
-    let state = match saved.filter(|_| topics.iter().any(|topic| topic.name == name)) {
-        Some(restored) => restored,
-        None => registry(cluster)
+
+    let needed = manifest
+        .schemas
+        .clone()
+        .or_else(|| {
+            saved.as_ref().map(|state| state.fingerprints(&|subject| is_needed(&masked, subject)))
+        })
+        .ok_or_else(|| refusal(first, "the backup does not say which schemas it had".to_owned()))?;
+
+    // Compare with the registry that the cluster will have: the restored one, or else its own.
+    let restores_registry = topics.iter().any(|topic| topic.name == name);
+    let state = match saved {
+        Some(restored) if restores_registry => restored,
+        _ => registry(cluster)
             .await
             .map_err(|error| refusal(first, format!("{name} cannot be read: {error}")))?,
     };
     for (subject, lines) in state.lacking(needed) {
-        if let Some((topic, line)) =
-            masked.iter().find(|it| is_needed(&[it], &subject)).zip(lines.first())
+        if let Some(topic) = masked.iter().find(|topic| is_needed(&[topic], &subject))
+            && let Some(line) = lines.first()
         {
             return Err(refusal(topic, format!("the registry would lack {line}")));
         }

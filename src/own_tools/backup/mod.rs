@@ -63,14 +63,17 @@ pub(crate) fn run_restore(args: &[String]) -> i32 {
     })
 }
 
+/// Makes a backup, prints its summary, and warns of encrypted topics that it has stored unencrypted.
 async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     let keys = encrypted::master_keys(parsed)?;
     let mut order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
     order.allows_masked = parsed.has("allow-masked");
+
     let mut tell = |line: String| say(&format!("{line}\n"));
     let saved = save::save(&mut cluster, place, &order, &mut tell).await?;
     say(&format!("{}: {}\n", order.name, summary(&saved.manifest)));
+
     for topic in &saved.manifest.topics {
         if let Some(key) = topic.master_key()
             && topic.files().any(|file| file.key.is_none())
@@ -87,9 +90,9 @@ async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
 
 async fn list(place: &Place) -> Result<(), Exception> {
     for name in place.backups().await? {
-        let found = place.find(&name).await?;
-        let found = found.as_ref().map_or_else(|| "deleted".to_owned(), summary);
-        say(&format!("{name}: {found}\n"));
+        let manifest = place.find(&name).await?;
+        let contents = manifest.as_ref().map_or_else(|| "deleted".to_owned(), summary);
+        say(&format!("{name}: {contents}\n"));
     }
     Ok(())
 }
@@ -118,6 +121,7 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
         keys: encrypted::master_keys(parsed)?,
         now: Clock::System.now(),
     };
+
     let place = Place::new(parsed.value("from").unwrap_or_default(), false)?;
     let manifest = place.manifest(parsed.value("backup")).await?;
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;

@@ -39,6 +39,7 @@ pub(super) const TIME_LIMIT: RetryPolicy = RetryPolicy {
     tell: Some(|name, why| complain(&format!("{name}: {why}; trying again for some minutes\n"))),
 };
 
+/// The location of backups.
 pub(super) enum Place {
     Directory(PathBuf, Store),
     Bucket(Bucket),
@@ -63,7 +64,7 @@ impl Place {
         };
         written.map_err(|why| Exception::plain(format!("{name} cannot be written: {why}")))?;
         match self.get(name).await? {
-            Some(found) if bytes == found => Ok(()),
+            Some(read_back) if bytes == read_back => Ok(()),
             Some(_) => Err(Exception::plain(format!(
                 "{name} was written, but reads back with different bytes"
             ))),
@@ -101,8 +102,8 @@ impl Place {
                 self.backups().await?.pop().ok_or_else(|| Exception::plain("there is no backup"))?
             }
         };
-        let found = self.find(&name).await?;
-        found.ok_or_else(|| Exception::plain(format!("there is no backup {name}")))
+        let manifest = self.find(&name).await?;
+        manifest.ok_or_else(|| Exception::plain(format!("there is no backup {name}")))
     }
 
     /// The manifest of a backup; none if it was deleted.
@@ -119,17 +120,17 @@ impl Place {
         Ok(Some(manifest))
     }
 
-    /// Whether some of a partition's files were deleted.
+    /// Whether any of `files` is missing. In a directory, a file of the wrong size counts as missing.
     pub(super) async fn lacks(&self, files: &[File]) -> Result<bool, Exception> {
         match self {
             Self::Directory(path, _) => Ok(!files.iter().all(|file| {
-                let found = std::fs::metadata(path.join(&file.name));
-                found.is_ok_and(|found| found.len() == file.bytes)
+                let metadata = std::fs::metadata(path.join(&file.name));
+                metadata.is_ok_and(|metadata| metadata.len() == file.bytes)
             })),
             Self::Bucket(bucket) => {
-                for some in files.chunks(ASKED_AT_ONCE) {
-                    let answers = together(some.iter().map(|file| bucket.has(&file.name))).await;
-                    for (file, is_there) in some.iter().zip(answers) {
+                for batch in files.chunks(ASKED_AT_ONCE) {
+                    let answers = together(batch.iter().map(|file| bucket.has(&file.name))).await;
+                    for (file, is_there) in batch.iter().zip(answers) {
                         let unread =
                             |why| Exception::plain(format!("{} cannot be read: {why}", file.name));
                         if !is_there.map_err(unread)? {

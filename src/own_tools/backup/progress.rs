@@ -11,8 +11,8 @@ use super::manifest::File;
 use super::place::Place;
 
 const NAME: &str = "unfinished.json";
-/// The progress file is written after this many bytes of records, and at least a hundred times its own size: a bucket
-/// may keep each version.
+/// The progress file is written after this many bytes of records, or after a hundred times its own
+/// size if that is more, because a bucket may keep each version.
 const BYTES_BETWEEN: u64 = 256 << 20;
 /// How long a failed backup tries to write the progress file.
 const LAST_WRITE_MAX: Duration = Duration::from_secs(10);
@@ -35,9 +35,9 @@ impl Progress {
     /// Reads the progress of failed backups since backup `after`. If unreadable, their records are copied again.
     pub(super) async fn read(place: &Place, after: Option<String>) -> Self {
         let bytes = place.get(NAME).await.ok().flatten().unwrap_or_default();
-        let found =
-            serde_json::from_slice::<Self>(&bytes).ok().filter(|found| found.after == after);
-        found.unwrap_or_else(|| Self { after, ..Self::default() })
+        let progress =
+            serde_json::from_slice::<Self>(&bytes).ok().filter(|progress| progress.after == after);
+        progress.unwrap_or_else(|| Self { after, ..Self::default() })
     }
 
     /// The files of a partition, if a failed backup has added some.
@@ -53,11 +53,11 @@ impl Progress {
     /// Notes that the last of a partition's files is new.
     pub(super) async fn add(&mut self, place: &Place, partition: &str, files: &[File]) {
         let Some((new, old)) = files.split_last() else { return };
-        let known = self.partitions.entry(partition.to_owned()).or_default();
-        if known.len() != old.len() || known.last() != old.last() {
-            *known = old.to_vec();
+        let noted = self.partitions.entry(partition.to_owned()).or_default();
+        if noted.len() != old.len() || noted.last() != old.last() {
+            *noted = old.to_vec();
         }
-        known.push(new.clone());
+        noted.push(new.clone());
         self.unnoted_bytes += new.bytes;
         if self.unnoted_bytes >= BYTES_BETWEEN.max(100 * self.stored_bytes) {
             self.write(place).await;

@@ -3,7 +3,7 @@
 //! It skips an offset only if the leader confirms that it has no record, and notices when a new leader's log diverges
 //! from the records already read (KIP-320).
 
-use super::leaders::{at_leader, lost};
+use super::leaders::{at_leader, timeout_as_disconnect};
 use vltava_client::consumer::{Chunk, gap};
 use vltava_client::offsets::list_offset;
 use vltava_client::partition::Target;
@@ -57,6 +57,8 @@ impl<'a> Reader<'a> {
         .await
     }
 
+    /// Sends one Fetch request to the leader. If the response has no records, the leader must confirm
+    /// that there is a gap, and the result is an empty chunk at the gap's end.
     async fn fetch_once(
         &mut self,
         cluster: &Cluster,
@@ -68,20 +70,22 @@ impl<'a> Reader<'a> {
         let epoch = if version == VERSION_MAX { cluster.leader_epoch(self.at) } else { NONE };
         let mut request = self.request(from, bytes_max, epoch);
         gap::ask(&mut request, version);
+
         let mut partitions = fetch::partitions(connection.send(&request, version).await?)?;
         // A throttled client gets a response without partitions.
-        let mut found = partitions.pop().ok_or_else(|| self.held_back(from))?;
-        ClientError::check(found.error_code, None)?;
-        if found.diverging_epoch.end_offset >= 0 {
+        let mut response = partitions.pop().ok_or_else(|| self.held_back(from))?;
+        ClientError::check(response.error_code, None)?;
+        if response.diverging_epoch.end_offset >= 0 {
             return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
         }
-        let records = found.records.take().unwrap_or_default();
-        let end = found.last_stable_offset;
+
+        let records = response.records.take().unwrap_or_default();
+        let end = response.last_stable_offset;
         if records.is_empty() {
             let next = if faults::is_planted("backup-skips-empty-answer") {
                 end
             } else {
-                gap::next_offset(connection, self.at, from..end, &found).await?
+                gap::next_offset(connection, self.at, from..end, &response).await?
             };
             if next <= from {
                 return Err(self.held_back(from));
@@ -90,18 +94,22 @@ impl<'a> Reader<'a> {
             let chunk = Chunk::new(self.at.clone(), next, records);
             return Ok(Fetched { chunk, first: None, has_holes: true, end });
         }
+
         let mut next = from;
         let mut has_holes = false;
         let mut first = None;
         for batch in split(&records).map_while(Result::ok) {
             let header = batch.header();
             first = first.or(Some(*header));
+            // A batch with fewer records than offsets has been compacted.
             has_holes |=
                 header.base_offset > next || header.records_count <= header.last_offset_delta;
             next = next.max(header.next_offset());
             self.last = Some((epoch, header.partition_leader_epoch));
         }
-        let chunk = Chunk::new(self.at.clone(), from, records).without(found.aborted_transactions);
+
+        let chunk =
+            Chunk::new(self.at.clone(), from, records).without(response.aborted_transactions);
         if chunk.end()? > from {
             Ok(Fetched { chunk, first, has_holes, end })
         } else {
@@ -112,7 +120,7 @@ impl<'a> Reader<'a> {
     fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
         // The log can only diverge after a change of leader.
         let last = self.last.filter(|(leader, _)| *leader < leader_epoch);
-        let (at, mut partition) =
+        let (topic, mut partition) =
             Target::from(self.at).in_epoch(leader_epoch).read_from(from, bytes_max);
         partition.last_fetched_epoch = last.map_or(NONE, |(_, batch)| batch);
         FetchRequest {
@@ -120,7 +128,7 @@ impl<'a> Reader<'a> {
             min_bytes: 1,
             max_bytes: bytes_max,
             isolation_level: READ_COMMITTED,
-            ..fetch::request([(at, partition)])
+            ..fetch::request([(topic, partition)])
         }
     }
 
@@ -135,18 +143,19 @@ pub(super) fn is_out_of_range(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::OffsetOutOfRange)
 }
 
-/// The start offset or the committed end offset of a partition.
+/// Lists an offset of a partition for `read_committed`: `time` is `EARLIEST` or `LATEST`.
 pub(super) async fn offset(
     cluster: &mut Cluster,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     time: Millis,
 ) -> Result<Offset, ClientError> {
-    let found = cluster.retry(async |cluster| {
-        cluster.find_leader(at).await?;
-        let offset = list_offset(cluster, at, time, READ_COMMITTED).await;
-        offset.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
-    });
-    found.await
+    cluster
+        .retry(async |cluster| {
+            cluster.find_leader(partition).await?;
+            let offset = list_offset(cluster, partition, time, READ_COMMITTED).await;
+            offset.inspect_err(|_| cluster.forget_leader(partition)).map_err(timeout_as_disconnect)
+        })
+        .await
 }
 
 /// A checksum of the time, the key, the value and the headers of a record.
@@ -154,6 +163,7 @@ pub(super) fn fingerprint(record: &Record<'_>) -> u32 {
     let headers = record.headers.flat_map(|header| [Some(header.key), header.value]);
     let parts = [record.key, record.value].into_iter().chain(headers);
     parts.fold(checksum(&record.timestamp.to_be_bytes()), |before, part| {
+        // The length is part of the checksum, so that a null part differs from an empty one.
         let head = (u64::from(before) << 32) | part.map_or(0, |part| part.len() as u64 + 1);
         checksum_of([&head.to_be_bytes(), part.unwrap_or_default()])
     })

@@ -53,7 +53,11 @@ pub(super) struct Wanted {
     pub(super) now: Millis,
 }
 
-/// Restores the selected topics of `manifest`. `tell` receives an output line for each topic.
+/// Restores the selected topics of `manifest`, the offsets of their groups and, in a restore of
+/// everything, the ACLs and quotas. `tell` receives an output line for each topic and group.
+///
+/// A failure of the ACLs, of a group's offsets or of a topic's last settings does not stop the
+/// restore, but is reported at the end.
 pub(super) async fn restore(
     cluster: &mut Cluster,
     place: &Place,
@@ -63,20 +67,22 @@ pub(super) async fn restore(
 ) -> Result<(), Exception> {
     let topics = choose(manifest, wanted)?;
     let is_whole = wanted.topics.is_none();
-    Box::pin(masks::check(cluster, (place, manifest), &topics, wanted)).await?;
+    Box::pin(masks::check(cluster, place, manifest, &topics, wanted)).await?;
     create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Create the ACLs before the records that they protect.
-    let protected = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
+    let acls_created = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
+
     let mut moved = BTreeMap::new();
     let mut unguarded = 0;
     for topic in topics {
-        let filled = fill(cluster, place, topic, wanted, &mut moved, &mut tell).await;
+        let filled = restore_records(cluster, place, topic, wanted, &mut moved, &mut tell).await;
         let afterwards = filled.map_err(unfinished)?;
         if let Err(error) = limits::alter(cluster, &topic.name, &afterwards).await {
             tell(format!("{}: {} cannot be set: {error}", topic.name, limits::text(&afterwards)));
             unguarded += 1;
         }
     }
+
     let mut refused = 0;
     for (group, positions) in &manifest.groups {
         match commit(cluster, group, positions, &moved).await {
@@ -89,10 +95,12 @@ pub(super) async fn restore(
             }
         }
     }
-    protected?;
+
+    acls_created?;
     if is_whole {
         set_quotas(cluster, manifest).await?;
     }
+
     let lacks =
         [(refused, "groups have no committed offsets"), (unguarded, "topics lack settings")];
     let lacks: Vec<_> = lacks
@@ -107,7 +115,8 @@ pub(super) async fn restore(
     }
 }
 
-/// The wanted topics. Fails if there are none, or a key to their files is missing.
+/// Returns the wanted topics in the order in which to restore them. Fails if `--topics` matches
+/// none, or if the key to one of their files is missing.
 fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>, Exception> {
     let mut topics = Vec::new();
     for topic in &manifest.topics {
@@ -118,8 +127,9 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
             topics.push(topic);
         }
     }
+
     // The schemas say which fields are masked, so they must be complete before the first record can be read.
-    topics.sort_by_key(|topic| (!schemas::is_theirs(topic), masks::is_masked(topic)));
+    topics.sort_by_key(|topic| (!schemas::is_registry_topic(topic), masks::is_masked(topic)));
     if topics.is_empty() && wanted.topics.is_some() {
         Err(Exception::plain("--topics names no topic of the backup"))
     } else {
@@ -128,7 +138,7 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
 }
 
 /// Restores the records of a topic. Returns the setting changes that must be applied afterwards.
-async fn fill(
+async fn restore_records(
     cluster: &mut Cluster,
     place: &Place,
     topic: &Topic,
@@ -143,30 +153,27 @@ async fn fill(
         )?;
     let limits = Limits::new(topic, present, wanted.keeps_retention);
     let mut writer = Writer { cluster, place, topic, wanted, limits };
+
     let mut records = 0;
     writer.apply_limits().await?;
     for (partition, saved) in (0..).zip(&topic.partitions) {
-        let at = TopicPartition::new(name, partition);
-        let written = writer.write(&at, saved).await?;
+        let topic_partition = TopicPartition::new(name, partition);
+        let written = writer.write(&topic_partition, saved).await?;
         records += written.next;
-        // Report offset gaps at the ends of files. They prove no loss: markers and aborted records leave gaps too.
-        let ends = saved.files.iter().zip(saved.files.iter().skip(1).map(Some).chain([None]));
-        for (file, following) in ends.filter(|(file, _)| topic.may_have_holes(file)) {
-            let first = file.last + 1;
-            let end = following.map_or(saved.end, |_| file.until);
-            if first + 1 < end {
-                tell(format!(
-                    "{at}: an earlier release has made this backup, and may have left out offsets {first} to {}",
-                    end - 1
-                ));
-            }
-        }
-        moved.insert(at, written);
+        report_possible_holes(topic, saved, &topic_partition, tell);
+        moved.insert(topic_partition, written);
     }
+
     for partition in (0..).take(topic.partitions.len()) {
-        let at = TopicPartition::new(name, partition);
-        writer.check_offsets(&at, moved.get(&at).map_or(0, |written| written.next)).await?;
+        let topic_partition = TopicPartition::new(name, partition);
+        writer
+            .check_offsets(
+                &topic_partition,
+                moved.get(&topic_partition).map_or(0, |written| written.next),
+            )
+            .await?;
     }
+
     tell(format!("{name}: {} partitions, {records} records", topic.partitions.len()));
     if topic.files().any(|file| file.is_masked) {
         tell(format!("{name}: records of the backup lack fields that were masked"));
@@ -174,8 +181,34 @@ async fn fill(
     if tables::mode_in(&topic.configs).is_some() {
         tell(format!("{name}: {} is not restored; set it to begin a new table", tables::MODE));
     }
-    writer.limits.notes().for_each(tell);
+    for note in writer.limits.notes() {
+        tell(note);
+    }
     Ok(writer.limits.afterwards)
+}
+
+/// Reports the gaps at the ends of files that an earlier release may have written incompletely. Such
+/// a gap proves no loss, because markers and aborted records leave gaps too.
+fn report_possible_holes(
+    topic: &Topic,
+    saved: &manifest::Partition,
+    partition: &TopicPartition,
+    tell: &mut impl FnMut(String),
+) {
+    for (index, file) in saved.files.iter().enumerate() {
+        if !topic.may_have_holes(file) {
+            continue;
+        }
+        let is_last = index + 1 == saved.files.len();
+        let first = file.last + 1;
+        let end = if is_last { saved.end } else { file.until };
+        if first + 1 < end {
+            tell(format!(
+                "{partition}: an earlier release has made this backup, and may have left out offsets {first} to {}",
+                end - 1
+            ));
+        }
+    }
 }
 
 /// Creates the topics as [`create`] does, but reuses the schema registry's topic if it exists and is empty.
@@ -185,13 +218,13 @@ async fn create_missing(
     replication_factor: Option<i16>,
 ) -> Result<(), Exception> {
     let mut missing = topics.to_vec();
-    if let Some(at) = topics.iter().position(|topic| schemas::is_theirs(topic))
+    if let Some(index) = topics.iter().position(|topic| schemas::is_registry_topic(topic))
         && schemas::is_empty(cluster).await?
     {
         // Set the compact policy: with an auto-created topic's defaults, retention would delete the schemas.
         let policy = [(schemas::POLICY.0.to_owned(), Some(schemas::POLICY.1.to_owned()))];
         limits::alter(cluster, schemas::TOPIC, &policy.into()).await?;
-        missing.remove(at);
+        missing.remove(index);
     }
     create(cluster, &missing, replication_factor).await
 }
@@ -204,18 +237,18 @@ pub(super) async fn create(
 ) -> Result<(), Exception> {
     // The first pass only validates the topics, before any is created.
     for validate_only in [true, false] {
-        for topics in requests(topics) {
+        for topics in split_into_requests(topics) {
             let topics = topics.into_iter().map(|topic| {
-                let mut made = creatable(topic, replication_factor);
-                made.configs.retain(|config| validate_only || !is_guard(&config.name));
-                made
+                let mut new_topic = creatable(topic, replication_factor);
+                new_topic.configs.retain(|config| validate_only || !is_guard(&config.name));
+                new_topic
             });
             let mut request = admin::topics::create_request(topics.collect(), TIMEOUT_MS);
             request.validate_only = validate_only;
             for topic in cluster.ask(&request).await?.topics {
-                let made = ClientError::check(topic.error_code, topic.error_message)
+                let created = ClientError::check(topic.error_code, topic.error_message)
                     .map_err(|error| not_created(&topic.name, &error.to_string()));
-                if validate_only { made? } else { made.map_err(unfinished)? }
+                if validate_only { created? } else { created.map_err(unfinished)? }
             }
         }
     }
@@ -235,26 +268,28 @@ fn not_created(topic: &str, why: &str) -> Exception {
 }
 
 /// Splits the topics into requests: a controller refuses one that generates too many metadata records.
-fn requests<'a>(topics: &[&'a Topic]) -> Vec<Vec<&'a Topic>> {
+fn split_into_requests<'a>(topics: &[&'a Topic]) -> Vec<Vec<&'a Topic>> {
     let mut requests: Vec<Vec<&Topic>> = Vec::new();
     let mut records = 0;
     for topic in topics.iter().copied() {
-        let own = 1 + topic.configs.len() + topic.partitions.len();
-        records += own;
-        match requests.last_mut().filter(|_| records <= RECORDS_MAX) {
-            Some(last) => last.push(topic),
-            None => {
-                requests.push(vec![topic]);
-                records = own;
-            }
+        let topic_records = 1 + topic.configs.len() + topic.partitions.len();
+        records += topic_records;
+        if records <= RECORDS_MAX
+            && let Some(last) = requests.last_mut()
+        {
+            last.push(topic);
+        } else {
+            requests.push(vec![topic]);
+            records = topic_records;
         }
     }
     requests
 }
 
+/// Describes a saved topic for CreateTopics, with its settings adapted to the new cluster.
 fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
     let factor = replication_factor.unwrap_or(topic.replication_factor);
-    let config = |(name, value): (&String, &String)| {
+    let adapt_config = |(name, value): (&String, &String)| {
         let number = value.parse::<i64>().ok();
         let value = match name.as_str() {
             // A topic with fewer replicas than this setting could not be written to.
@@ -266,15 +301,16 @@ fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
         };
         (name.clone(), value)
     };
+
     // A table would copy the records out of the cluster once more, which a trial restore must not do.
     let left_out = [&REMOVED[..], &[tables::MODE, tables::UNMASKED_TAGS]].concat();
-    let is_there = |(name, _): &(&String, &String)| !left_out.contains(&name.as_str());
+    let is_restored = |(name, _): &(&String, &String)| !left_out.contains(&name.as_str());
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     admin::topics::new(
         &topic.name,
         partitions,
         factor,
-        topic.configs.iter().filter(is_there).map(config),
+        topic.configs.iter().filter(is_restored).map(adapt_config),
     )
 }
 
@@ -297,25 +333,26 @@ async fn commit(
     let mut wanted = Positions::new();
     let mut metadata = BTreeMap::new();
     for position in positions {
-        let at = TopicPartition::new(position.topic.clone(), position.partition);
-        if let Some(moved) = moved.get(&at) {
-            wanted.insert(at.clone(), (moved.find(position.offset), NONE));
-            metadata.insert(at, position.metadata.clone());
+        let partition = TopicPartition::new(position.topic.clone(), position.partition);
+        if let Some(moved) = moved.get(&partition) {
+            wanted.insert(partition.clone(), (moved.find(position.offset), NONE));
+            metadata.insert(partition, position.metadata.clone());
         }
     }
     if wanted.is_empty() {
         return Ok(false);
     }
+
     offsets::commit_with_metadata(cluster, group, &Committer::default(), &wanted, &metadata)
         .await?;
+
     let partitions: Vec<_> = wanted.keys().cloned().collect();
-    let found = offsets::committed(cluster, group, Some(&partitions)).await?;
-    match wanted
-        .iter()
-        .find(|(at, (offset, _))| found.get(*at).is_none_or(|it| it.offset != *offset))
-    {
-        Some((at, _)) => Err(ClientError::Protocol(format!(
-            "the offset read back for {at} differs from the committed one"
+    let committed = offsets::committed(cluster, group, Some(&partitions)).await?;
+    match wanted.iter().find(|(partition, (offset, _))| {
+        committed.get(*partition).is_none_or(|commit| commit.offset != *offset)
+    }) {
+        Some((partition, _)) => Err(ClientError::Protocol(format!(
+            "the offset read back for {partition} differs from the committed one"
         ))),
         None => Ok(true),
     }
@@ -326,8 +363,8 @@ async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), E
         let codes = [saved.resource_type, saved.pattern_type, saved.operation, saved.permission];
         Acl::new(codes, [&saved.resource_name, &saved.principal, &saved.host].map(String::clone))
     };
-    for some in manifest.acls.chunks(RIGHTS_MAX) {
-        match cluster.call(&acls::create_request(some.iter().map(acl))).await {
+    for batch in manifest.acls.chunks(RIGHTS_MAX) {
+        match cluster.call(&acls::create_request(batch.iter().map(acl))).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
                 return Err(Exception::plain(
                     "the backup has ACLs, and the cluster has no authorizer that uses them",
@@ -341,11 +378,12 @@ async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), E
 
 async fn set_quotas(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
     let quota = |saved: &manifest::Quota| {
-        let values = saved.values.iter().map(|(key, it)| (key.clone(), it.unwrap_or(UNLIMITED)));
+        let values =
+            saved.values.iter().map(|(key, value)| (key.clone(), value.unwrap_or(UNLIMITED)));
         Quota { entity: saved.entity.clone(), values: values.collect() }
     };
-    for some in manifest.quotas.chunks(RIGHTS_MAX) {
-        cluster.call(&quotas::alter_request(some.iter().map(quota))).await?;
+    for batch in manifest.quotas.chunks(RIGHTS_MAX) {
+        cluster.call(&quotas::alter_request(batch.iter().map(quota))).await?;
     }
     Ok(())
 }
@@ -367,9 +405,9 @@ mod tests {
     #[test]
     fn many_topics_take_several_requests() {
         let all = [topic(2_000), topic(2_000), topic(2_000), topic(9_000), topic(1)];
-        let requests = requests(&all.iter().collect::<Vec<_>>());
+        let requests = split_into_requests(&all.iter().collect::<Vec<_>>());
         assert_eq!(requests.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 1]);
-        assert!(super::requests(&[]).is_empty());
+        assert!(split_into_requests(&[]).is_empty());
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Makes a backup: reads committed offsets, then committed records up to where they ended at that time, then settings.
 //!
-//! A backup reuses the files of the previous one, and adds the new records. Not so for compacted topics: an old file
-//! may have a value whose tombstone was compacted away in the meantime, and would resurrect it.
+//! A backup reuses the files of the previous one, and adds the new records. Compacted topics are
+//! copied whole each time: an old file may have a value whose tombstone has been compacted away
+//! since, and restoring that file would bring the value back.
 
 use std::collections::BTreeMap;
 
@@ -78,9 +79,9 @@ impl Saved {
     pub(super) fn check(&self) -> Result<(), Exception> {
         match self.unread {
             0 => Ok(()),
-            n => Err(Exception::plain(format!(
+            count => Err(Exception::plain(format!(
                 "{} cannot be read; all else is saved",
-                counted(n, "topic")
+                counted(count, "topic")
             ))),
         }
     }
@@ -100,14 +101,16 @@ pub(super) async fn save(
             order.name
         )));
     }
+
     let last = names.pop();
     let previous = match &last {
         Some(name) => place.find(name).await?.unwrap_or_default(),
         None => Manifest::default(),
     };
+
     let progress = Progress::read(place, last).await;
     let mut saver = Saver { cluster, place, order, previous, progress, tell, unread: 0 };
-    let saved = saver.all().await;
+    let saved = saver.save_all().await;
     if saved.is_err() {
         saver.progress.keep(place).await;
     }
@@ -144,8 +147,8 @@ async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
     led.await
 }
 
-/// Fails if groups of the previous backup may only seem to be gone: a coordinator that cannot read its partition lists
-/// none, though the partition has a leader.
+/// Fails if groups of the previous backup, `before`, may only seem to be gone. A coordinator that
+/// cannot read its partition lists no groups, although the partition has a leader.
 async fn look_for_unlisted(
     cluster: &mut Cluster,
     groups: &Groups,
@@ -167,7 +170,8 @@ fn keep_unlisted(groups: &mut Groups, before: &Groups) {
     }
 }
 
-async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, Exception> {
+/// Reads the offsets that consumer groups have committed for `topics`.
+async fn read_groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, Exception> {
     let mut groups = BTreeMap::new();
     for group in every_group(cluster).await? {
         // Skip share groups and streams groups: their state is more than committed offsets.
@@ -190,6 +194,7 @@ async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, E
     Ok(groups)
 }
 
+/// The state of a running backup.
 struct Saver<'a> {
     cluster: &'a mut Cluster,
     place: &'a Place,
@@ -202,20 +207,23 @@ struct Saver<'a> {
 }
 
 impl Saver<'_> {
-    async fn all(&mut self) -> Result<Saved, Exception> {
+    /// Saves the offsets, the topics, the ACLs and the quotas, and then writes the manifest.
+    async fn save_all(&mut self) -> Result<Saved, Exception> {
         let order = self.order;
         let cluster = &mut *self.cluster;
+
         // Read the committed offsets first, so that the backup has all records below them.
-        let mut without = await_coordinators(cluster).await.err();
-        let mut groups = groups(cluster, &order.topics).await?;
-        if without.is_none() {
-            without = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
+        let mut offsets_error = await_coordinators(cluster).await.err();
+        let mut groups = read_groups(cluster, &order.topics).await?;
+        if offsets_error.is_none() {
+            offsets_error = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
         }
-        if let Some(error) = without {
+        if let Some(error) = offsets_error {
             self.unread += 1;
             (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
             keep_unlisted(&mut groups, &self.previous.groups);
         }
+
         let answer = admin::topics::whole(cluster).await?;
         let mut topics = Vec::new();
         // The schemas come last, so that the backup has those of all its records.
@@ -233,8 +241,9 @@ impl Saver<'_> {
         if topics.is_empty() && order.is_chosen && self.unread == 0 {
             return Err(Exception::plain("--topics names no topic that this user may describe"));
         }
+
         let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
-        // After the records, so that all their schemas are there.
+        // Read the schemas after the records, so that none of their schemas is missing.
         let schemas = Box::pin(masks::fingerprints(self.cluster, &topics)).await.unwrap_or_else(|error| {
             (self.tell)(format!("the schemas of masked topics cannot be read, so a restore needs --trust-schemas: {error}"));
             None
@@ -253,7 +262,8 @@ impl Saver<'_> {
         Ok(Saved { manifest, unread: self.unread })
     }
 
-    /// Saves a topic. If it cannot be read, it is kept as in the previous backup.
+    /// Saves a topic. If it cannot be read, returns the topic as the previous backup has it. Returns
+    /// `None` if there is no such copy, or if the topic was deleted meanwhile.
     async fn topic_or_previous(
         &mut self,
         name: &str,
@@ -266,19 +276,22 @@ impl Saver<'_> {
             ));
             return Ok(self.previous.topics.iter().find(|old| old.name == name).cloned());
         }
+
         // After one unreadable topic, do not wait for leaders: each wait takes a minute, and there may be hundreds.
         let read = if self.unread > 0 && !is_led(self.cluster, name).await? {
             Err(no_leader().into())
         } else {
-            self.topic(name, topic).await
+            self.save_topic(name, topic).await
         };
+
+        // Check that it is still the same topic.
         let present = self
             .cluster
             .metadata(Some(&[name.to_owned()]), false)
             .await?
             .topics
             .pop()
-            .filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
+            .filter(|present| present.error_code != ErrorCode::UnknownTopicOrPartition.code());
         let saved = match (read, present) {
             // The topic was recreated. Requests use its name, so the files may mix records of the old and the new
             // topic.
@@ -301,23 +314,27 @@ impl Saver<'_> {
             }
             (Err(thrown), _) => return Err(thrown),
         };
+
         let bytes: u64 = saved.files().map(|file| file.bytes).sum();
         (self.tell)(format!("{name}: {} partitions, {bytes} bytes", saved.partitions.len()));
         Ok(Some(saved))
     }
 
-    async fn topic(
+    /// Copies the settings and the records of a topic. Reuses the files of earlier backups if they
+    /// are encrypted with the same key, and fit this backup's rules on masks.
+    async fn save_topic(
         &mut self,
         name: &str,
         topic: &MetadataResponseTopic,
     ) -> Result<Topic, Exception> {
-        let mut saved = described(self.cluster, name, topic).await?;
+        let mut saved = describe_topic(self.cluster, name, topic).await?;
         let is_compacted = saved.is_compacted();
-        let own_key = saved.master_key().map(str::to_owned);
-        let master = self.order.keys.as_ref().zip(own_key.as_deref());
+        let key_name = saved.master_key().map(str::to_owned);
+        let master = self.order.keys.as_ref().zip(key_name.as_deref());
+
         let before = self.previous.topic(name, &saved.id);
-        let was_encrypted = before.is_some_and(|it| it.files().any(|file| file.key.is_some()));
-        if was_encrypted && own_key.is_some() && master.is_none() {
+        let was_encrypted = before.is_some_and(|old| old.files().any(|file| file.key.is_some()));
+        if was_encrypted && key_name.is_some() && master.is_none() {
             return Err(Exception::plain(format!(
                 "the backups of {name} are encrypted: give --encryption-keys"
             )));
@@ -325,19 +342,24 @@ impl Saver<'_> {
         if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
             (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
         }
-        // In other topics, a producer has passed such records on, and no right would show more.
+
+        // Masked records are refused only in a topic with masks. In any other, a producer has
+        // passed them on, and no permission would show more.
         let refuses_masked = !self.order.allows_masked && tags_in(&saved.configs).next().is_some();
-        // With the right, a record that says that it is masked was stored so.
+        // If the user may see all tags, a record that says that it is masked was stored that way.
         let sees_all = refuses_masked && may_see_all(self.cluster, &saved).await;
+
+        // Whether backups may share this topic's files.
         let is_shared = !is_compacted && !topic.topic_id.is_zero();
-        let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
+        let previous = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
         for (partition, index) in (0..).zip(0..topic.partitions.len()) {
             let folder = format!("{}/{partition}", saved.id);
             if !is_shared {
                 self.progress.forget(&folder);
             }
-            let known = known.get(index);
-            let files = self.progress.files(&folder).or_else(|| Some(known?.files.clone()));
+            let previous = previous.get(index);
+            let files = self.progress.files(&folder).or_else(|| Some(previous?.files.clone()));
+
             let is_usable = |file: &File| {
                 let key = file.key.as_ref().map(|key| key.master.as_str());
                 key == master.map(|(_, name)| name)
@@ -357,13 +379,14 @@ impl Saver<'_> {
                 master,
                 tell: self.tell,
             };
-            let copied = backup.copy(files, known.map(|known| known.end)).await?;
+            let copied = backup.copy(files, previous.map(|previous| previous.end)).await?;
             saved.partitions.push(copied);
         }
+
         if sees_all && saved.files().any(|file| file.is_masked) {
             // The right or the tags may have changed during the copy.
-            let now = described(self.cluster, name, topic).await?;
-            if !may_see_all(self.cluster, &now).await {
+            let current = describe_topic(self.cluster, name, topic).await?;
+            if !may_see_all(self.cluster, &current).await {
                 return Err(masked_refusal(name).into());
             }
             (self.tell)(format!("{name}: some records are marked as masked, and are saved so"));
@@ -373,7 +396,7 @@ impl Saver<'_> {
 }
 
 /// Describes a topic for the manifest, with its settings and without partitions.
-async fn described(
+async fn describe_topic(
     cluster: &mut Cluster,
     name: &str,
     topic: &MetadataResponseTopic,
@@ -387,6 +410,7 @@ async fn described(
         replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
         ..Topic::default()
     };
+
     let mut configs = settings::describe(cluster, TOPIC, name, Scope::All).await?;
     // An encryption key that is not the topic's own setting is returned only if the request names it.
     configs.extend(settings::describe(cluster, TOPIC, name, Scope::Keys(&[ENCRYPTION_KEY])).await?);
@@ -420,8 +444,8 @@ async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
 }
 
 async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
-    let found = admin::quotas::describe(cluster, &Default::default()).await?;
-    let quotas = found.into_iter().map(|quota| Quota {
+    let describe_topic = admin::quotas::describe(cluster, &Default::default()).await?;
+    let quotas = describe_topic.into_iter().map(|quota| Quota {
         entity: quota.entity,
         values: quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect_map(),
     });

@@ -12,7 +12,7 @@ pub(super) const TOPIC: &str = "_schemas";
 pub(super) const POLICY: (&str, &str) = ("cleanup.policy", "compact");
 
 /// Whether a topic of a backup is the schema registry's.
-pub(super) fn is_theirs(topic: &Topic) -> bool {
+pub(super) fn is_registry_topic(topic: &Topic) -> bool {
     topic.name == TOPIC && topic.partitions.len() == 1
 }
 

@@ -45,77 +45,87 @@ impl Writer<'_> {
         })
     }
 
+    /// Writes the records of `saved` to the empty `partition`, and reads each file's records back.
+    /// Returns the mapping from their old offsets to the new ones.
     pub(super) async fn write(
         &mut self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         saved: &Partition,
     ) -> Result<Moved, Exception> {
         let mut moved = Moved::default();
         // Produce idempotently, so that a retried batch is written once.
-        let producer = produce::new_producer_id(self.cluster).await?;
+        let (producer_id, epoch) = produce::new_producer_id(self.cluster).await?;
         let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
+
         for file in &saved.files {
             let bytes = load(self.place, file, self.wanted).await?;
-            let chunk = Chunk::new(at.clone(), saved.start, bytes);
+            let chunk = Chunk::new(partition.clone(), saved.start, bytes);
             let from = moved.next;
-            let prepared = prepare(&chunk, producer, batch_bytes.min(BATCH_BYTES), &mut moved)?;
+            let prepared =
+                prepare(&chunk, producer_id, epoch, batch_bytes.min(BATCH_BYTES), &mut moved)?;
             if let Some(times) = &prepared.times {
                 self.limits.admit(times, self.wanted.now);
                 self.apply_limits().await?;
             }
+
             for (first, batch) in &prepared.batches {
-                let writing = at_leader(self.cluster, at, async |_, leader| {
-                    produce::send(leader, at.into(), batch.clone(), TIMEOUT_MS).await
-                });
-                let written = writing.await?;
+                let written = at_leader(self.cluster, partition, async |_, leader| {
+                    produce::send(leader, partition.into(), batch.clone(), TIMEOUT_MS).await
+                })
+                .await?;
                 if written != *first {
                     return Err(Exception::plain(format!(
-                        "{at}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
+                        "{partition}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
                     )));
                 }
             }
-            self.check_records(at, from, &prepared.fingerprints).await?;
+            self.check_records(partition, from, &prepared.fingerprints).await?;
         }
         Ok(moved)
     }
 
-    /// Fails unless a consumer gets the records with these fingerprints from `first` on. The cleaner may have removed
-    /// some already.
+    /// Fails unless a consumer gets the records with these `fingerprints` from offset `first` on. In
+    /// a compacted topic, the cleaner may have removed some of them already.
     async fn check_records(
         &mut self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         first: Offset,
         fingerprints: &[u32],
     ) -> Result<(), Exception> {
-        let mut reader = Reader::new(at);
+        let mut reader = Reader::new(partition);
         let mut next = first;
         let end = first + fingerprints.len() as Offset;
         let mut equal = 0;
-        let mut other = 0;
+        let mut different = 0;
         let mut is_masked = false;
+
         while next < end {
             let fetched = match reader.fetch(self.cluster, next, FETCH_BYTES).await {
                 Ok(fetched) => fetched,
                 Err(error) if is_out_of_range(&error) => {
-                    let start = offset(self.cluster, at, EARLIEST).await?;
+                    let start = offset(self.cluster, partition, EARLIEST).await?;
                     if start <= next || !self.wanted.keeps_retention {
-                        return Err(has_lost(at));
+                        return Err(lost_records(partition));
                     }
+                    // The user has asked to keep the retention, so what it has deleted counts as fine.
                     equal += usize::try_from(start.min(end) - next).unwrap_or(0);
                     next = start;
-                    reader = Reader::new(at);
+                    reader = Reader::new(partition);
                     continue;
                 }
                 Err(error) => {
-                    return Err(Exception::plain(format!("{at} cannot be read back: {error}")));
+                    return Err(Exception::plain(format!(
+                        "{partition} cannot be read back: {error}"
+                    )));
                 }
             };
+
             next = fetched.chunk.records(|_, record| {
                 let index = usize::try_from(record.offset - first).ok();
                 match index.and_then(|index| fingerprints.get(index)) {
                     Some(expected) if *expected == fingerprint(record) => equal += 1,
                     Some(_) => {
-                        other += 1;
+                        different += 1;
                         is_masked |= header::is_masked(record);
                     }
                     None => return ControlFlow::Break(()),
@@ -123,33 +133,37 @@ impl Writer<'_> {
                 ControlFlow::Continue(())
             })?;
         }
-        match other == 0 && (equal == fingerprints.len() || self.topic.is_compacted()) {
-            true => Ok(()),
-            false if is_masked => Err(Exception::plain(format!(
-                "{at} cannot be checked: its records come back masked. Give this user Read on /tags/TAG/{}",
-                at.topic
-            ))),
-            false => Err(Exception::plain(format!(
-                "{at} does not have the records that were written at the offsets {first} to {}",
-                end - 1
-            ))),
+
+        let is_complete = equal == fingerprints.len() || self.topic.is_compacted();
+        if different == 0 && is_complete {
+            return Ok(());
         }
+        if is_masked {
+            return Err(Exception::plain(format!(
+                "{partition} cannot be checked: its records come back masked. Give this user Read on /tags/TAG/{}",
+                partition.topic
+            )));
+        }
+        Err(Exception::plain(format!(
+            "{partition} does not have the records that were written at the offsets {first} to {}",
+            end - 1
+        )))
     }
 
     /// Fails unless a partition still has all offsets below `end`.
     pub(super) async fn check_offsets(
         &mut self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         end: Offset,
     ) -> Result<(), Exception> {
         let may_begin_later = self.wanted.keeps_retention || self.topic.is_compacted();
-        let is_whole = offset(self.cluster, at, LATEST).await? >= end
-            && (may_begin_later || offset(self.cluster, at, EARLIEST).await? == 0);
-        if is_whole { Ok(()) } else { Err(has_lost(at)) }
+        let is_whole = offset(self.cluster, partition, LATEST).await? >= end
+            && (may_begin_later || offset(self.cluster, partition, EARLIEST).await? == 0);
+        if is_whole { Ok(()) } else { Err(lost_records(partition)) }
     }
 }
 
-/// The batches in a file of the backup.
+/// Reads a file of the backup, checks it against the manifest, and returns its decrypted batches.
 pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<Bytes, Exception> {
     let bytes = place
         .get(&file.name)
@@ -161,9 +175,9 @@ pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<
     Ok(encrypted::decrypt(file, bytes, wanted.keys.as_ref())?.into())
 }
 
-fn has_lost(at: &TopicPartition) -> Exception {
+fn lost_records(partition: &TopicPartition) -> Exception {
     Exception::plain(format!(
-        "{at} has already lost restored records, by retention or an unclean election"
+        "{partition} has already lost restored records, by retention or an unclean election"
     ))
 }
 
@@ -177,19 +191,22 @@ struct Prepared {
     times: Option<RangeInclusive<Millis>>,
 }
 
+/// Repacks the records of `chunk` into batches of about `batch_bytes` for an idempotent producer, and
+/// notes their new offsets in `moved`.
 fn prepare(
     chunk: &Chunk,
-    (producer, epoch): (i64, i16),
+    producer: i64,
+    epoch: i16,
     batch_bytes: usize,
     moved: &mut Moved,
 ) -> Result<Prepared, ClientError> {
     let mut prepared = Prepared::default();
     let mut current: Option<(Offset, BatchBuilder)> = None;
     chunk.records(|header, record| {
-        let is_full = |builder: &BatchBuilder| {
+        let needs_new_batch = current.as_ref().is_none_or(|(_, builder)| {
             builder.uncompressed_size() + record.size_in_bytes > batch_bytes
-        };
-        if current.as_ref().is_none_or(|(_, builder)| is_full(builder)) {
+        });
+        if needs_new_batch {
             // The sequence is the offset, as for a single producer that has written all earlier records.
             let sequence = i32::try_from(moved.next % (1 << 31)).unwrap_or(0);
             let builder = BatchBuilder::new()
@@ -201,6 +218,7 @@ fn prepare(
         if let Some((_, builder)) = &mut current {
             builder.append_renumbered(record);
         }
+
         moved.add(record.offset);
         prepared.fingerprints.push(fingerprint(record));
         if record.timestamp >= 0 {
@@ -226,7 +244,11 @@ pub(super) struct Moved {
 impl Moved {
     /// Maps the record with the offset `old` to the next new offset.
     fn add(&mut self, old: Offset) {
-        if self.runs.last().is_none_or(|run| old - run.0 != self.next - run.1) {
+        if self
+            .runs
+            .last()
+            .is_none_or(|&(first_old, first_new)| old - first_old != self.next - first_new)
+        {
             self.runs.push((old, self.next));
         }
         self.next += 1;
@@ -234,10 +256,10 @@ impl Moved {
 
     /// The new offset of the first record at or after `old`.
     pub(super) fn find(&self, old: Offset) -> Offset {
-        let after = self.runs.partition_point(|run| run.0 <= old);
-        let end = self.runs.get(after).map_or(self.next, |run| run.1);
-        match after.checked_sub(1).and_then(|at| self.runs.get(at)) {
-            Some(run) => (run.1 + old - run.0).min(end),
+        let after = self.runs.partition_point(|&(first_old, _)| first_old <= old);
+        let end = self.runs.get(after).map_or(self.next, |&(_, first_new)| first_new);
+        match after.checked_sub(1).and_then(|index| self.runs.get(index)) {
+            Some(&(first_old, first_new)) => (first_new + old - first_old).min(end),
             None => end,
         }
     }
@@ -268,7 +290,7 @@ mod tests {
         let chunk = Chunk::new(TopicPartition::new("t", 0), 41, builder.build());
         let mut moved = Moved::default();
         let Prepared { batches, .. } =
-            prepare(&chunk, (3, 0), 1, &mut moved).expect("they are records");
+            prepare(&chunk, 3, 0, 1, &mut moved).expect("they are records");
         assert_eq!(batches.iter().map(|(first, _)| *first).collect::<Vec<_>>(), [0, 1]);
         assert_eq!((moved.next, moved.find(42)), (2, 1));
     }

@@ -22,6 +22,7 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
         if !is_preferred && partition.leader != Some(id) {
             continue;
         }
+
         let others = layout.others_in_sync(partition, id);
         // The preferred leader can take over if it is another broker, and in sync.
         let is_first = |other: &NodeId| partition.replicas.first() == Some(other);
@@ -34,8 +35,10 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
         if is_first(&next) {
             continue;
         }
+
         *counts.entry(next).or_default() += 1;
-        let rest = partition.replicas.iter().copied().filter(|one| *one != next && *one != id);
+        let rest =
+            partition.replicas.iter().copied().filter(|replica| *replica != next && *replica != id);
         let order = [next].into_iter().chain(rest).chain([id]).collect();
         handover.targets.insert(place.clone(), order);
     }
@@ -47,28 +50,34 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
 pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
     let mut counts = layout.preferred();
     let mut handover = Handover::default();
-    let mut open: Vec<_> =
+    let mut candidates: Vec<_> =
         layout.hosted(id).filter(|(_, partition)| partition.in_sync.contains(&id)).collect();
     // The broker gets back the partitions whose preferred leader it is.
-    open.retain(|(place, partition)| {
-        let is_own = partition.replicas.first() == Some(&id);
-        if is_own && partition.leader != Some(id) {
+    candidates.retain(|(place, partition)| {
+        let is_preferred = partition.replicas.first() == Some(&id);
+        if is_preferred && partition.leader != Some(id) {
             handover.elections.insert((*place).clone());
         }
-        !is_own
+        !is_preferred
     });
+
+    // Take over partitions from the broker that is preferred most often, while that narrows the gap.
     loop {
         let count = |id: &NodeId| counts.get(id).copied().unwrap_or(0);
-        let first = |index: usize| open.get(index).and_then(|(_, p)| p.replicas.first().copied());
-        let most = (0..open.len()).rev().max_by_key(|index| first(*index).map(|id| count(&id)));
+        let first = |index: usize| {
+            candidates.get(index).and_then(|(_, partition)| partition.replicas.first().copied())
+        };
+        let most =
+            (0..candidates.len()).rev().max_by_key(|index| first(*index).map(|id| count(&id)));
         let Some((index, from)) = most.and_then(|index| Some((index, first(index)?))) else {
             break;
         };
         if count(&from) < count(&id) + 2 {
             break;
         }
-        let (place, partition) = open.swap_remove(index);
-        let rest = partition.replicas.iter().copied().filter(|one| *one != id);
+
+        let (place, partition) = candidates.swap_remove(index);
+        let rest = partition.replicas.iter().copied().filter(|replica| *replica != id);
         handover.targets.insert(place.clone(), [id].into_iter().chain(rest).collect());
         handover.elections.insert(place.clone());
         *counts.entry(from).or_default() -= 1;

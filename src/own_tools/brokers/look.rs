@@ -18,10 +18,12 @@ pub(super) const ALL_DIRS: &str = "*";
 /// The size of each replica in bytes. Brokers that do not answer are left out.
 pub(crate) type Sizes = BTreeMap<TopicPartition, BTreeMap<NodeId, u64>>;
 
-/// The metadata of a cluster. Fails if the user does not see all of it: a plan for a part would pass for a whole one.
+/// Reads the metadata of a cluster. Fails if the user may not see all of it, because a plan for a part
+/// would look like a complete one.
 pub(crate) async fn whole(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     let seen = health::look(cluster).await?;
-    refuse(seen.unseen()).map(|()| seen)
+    refuse(seen.unseen())?;
+    Ok(seen)
 }
 
 /// Everything that a verdict on stopping a node needs. Fails as [`whole`] does.
@@ -32,7 +34,7 @@ pub(crate) async fn before_stop(cluster: &mut Cluster) -> Result<Seen, ClientErr
     Ok(seen)
 }
 
-/// Fails if there are reasons why something is unknown.
+/// Fails unless `unknown`, the reasons why parts of the cluster cannot be seen, is empty.
 pub(crate) fn refuse(unknown: Vec<String>) -> Result<(), ClientError> {
     if unknown.is_empty() {
         return Ok(());
@@ -60,17 +62,19 @@ pub(crate) async fn layout_with_sizes(
             partition.bytes = sizes.into_values().max().unwrap_or(0);
         }
     }
+
     let answering = Vec::from_iter(
         cluster.nodes().map(|node| node.id).filter(|id| !unanswered.contains_key(id)),
     );
     unanswered.retain(|id, _| !leaving.contains(id));
     let line = |(id, error)| format!("broker {id} does not describe its disks: {error}");
     refuse(unanswered.into_iter().map(line).collect())?;
+
     for id in answering {
         // A broker that does not know the setting cannot be cordoned. The controller refuses replicas for one that is.
-        let known =
+        let values =
             settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
-        if known.get(CORDON).is_some_and(|dirs| dirs.as_deref() == Some(ALL_DIRS)) {
+        if values.get(CORDON).is_some_and(|dirs| dirs.as_deref() == Some(ALL_DIRS)) {
             layout.cordoned.insert(id);
         }
     }
@@ -94,7 +98,14 @@ async fn disks(cluster: &mut Cluster) -> Result<Disks, ClientError> {
     let mut disks = Disks::default();
     let brokers = cluster.node_ids().await?;
     for (id, answer) in log_dirs::describe_each(cluster, &brokers).await {
-        let Ok(dirs) = answer.map_err(|error| disks.unanswered.insert(id, error)) else { continue };
+        let dirs = match answer {
+            Ok(dirs) => dirs,
+            Err(error) => {
+                disks.unanswered.insert(id, error);
+                continue;
+            }
+        };
+
         let working = dirs.iter().filter(|dir| dir.error_code == 0);
         let free = working.filter_map(|dir| u64::try_from(dir.usable_bytes).ok());
         disks.room.extend(free.reduce(u64::saturating_add).map(|free| (id, free)));
@@ -107,7 +118,7 @@ async fn disks(cluster: &mut Cluster) -> Result<Disks, ClientError> {
     Ok(disks)
 }
 
-/// The layout in a survey.
+/// Converts the state of a cluster into the planner's layout, without sizes and cordons.
 pub(crate) fn layout_of(seen: &Seen) -> Layout {
     let brokers = seen.brokers.iter().map(|broker| {
         let host = broker.host.clone();
@@ -117,18 +128,19 @@ pub(crate) fn layout_of(seen: &Seen) -> Layout {
     let partitions = seen.topics.iter().flat_map(|topic| {
         let name = topic.name.as_deref().unwrap_or_default();
         topic.partitions.iter().map(move |partition| {
-            let found = Partition {
+            let state = Partition {
                 replicas: partition.replica_nodes.clone(),
                 in_sync: partition.isr_nodes.clone(),
                 offline: partition.offline_replicas.clone(),
-                leader: Some(partition.leader_id).filter(|id| *id >= 0),
+                leader: if partition.leader_id >= 0 { Some(partition.leader_id) } else { None },
                 epoch: partition.leader_epoch,
                 min_in_sync: seen.min_isr_of(name, partition),
                 bytes: 0,
             };
-            (TopicPartition::new(name, partition.partition_index), found)
+            (TopicPartition::new(name, partition.partition_index), state)
         })
     });
+
     let silent = seen.silent_voters();
     let voters = seen
         .quorum

@@ -74,6 +74,7 @@ pub(crate) async fn carry_out(
     Ok(())
 }
 
+/// Sets the throttles, starts the reassignments, waits for them to end, and checks the result.
 async fn carry_out_stage(
     cluster: &mut Cluster,
     layout: &Layout,
@@ -81,15 +82,16 @@ async fn carry_out_stage(
     rate: Option<i64>,
 ) -> Result<(), Failure> {
     if let Some(rate) = rate {
-        let now = |place: &TopicPartition| {
+        let current_replicas = |place: &TopicPartition| {
             Some((place.clone(), layout.partitions.get(place)?.replicas.clone()))
         };
-        let current = targets.keys().filter_map(now).collect_map();
+        let current = targets.keys().filter_map(current_replicas).collect_map();
         let moves = throttle::moves(&Ongoing::new(), &current, targets);
         throttle::between_brokers(cluster, &moves, rate).await?;
     }
-    let all: Vec<_> = targets.iter().map(|(place, ids)| (place, Some(ids.clone()))).collect();
-    if let Err(mut failure) = reassign(cluster, all).await {
+
+    let requests: Vec<_> = targets.iter().map(|(place, ids)| (place, Some(ids.clone()))).collect();
+    if let Err(mut failure) = reassign(cluster, requests).await {
         // The brokers learn of moves a moment after the controller.
         tokio::time::sleep(PAUSE).await;
         match reassignments::ongoing(cluster).await {
@@ -99,7 +101,7 @@ async fn carry_out_stage(
             // No reassignment is running, so remove the throttles: they would only slow down lagging replicas.
             Ok(_) if rate.is_some() => {
                 let places = targets.keys().cloned().collect();
-                if let Err(other) = clear_limits(cluster, &places).await {
+                if let Err(other) = clear_throttles(cluster, &places).await {
                     failure.why.push_str("; the limits of --throttle stay: ");
                     failure.why.push_str(&other.why);
                 }
@@ -108,6 +110,7 @@ async fn carry_out_stage(
         }
         return Err(failure);
     }
+
     // A broker that does not know of the moves yet would say that none are left.
     await_metadata(cluster, targets, |replicas, ids| replicas.starts_with(ids)).await?;
     if let Err(mut failure) = follow(cluster).await {
@@ -115,8 +118,9 @@ async fn carry_out_stage(
         return Err(failure);
     }
     if rate.is_some() {
-        clear_limits(cluster, &targets.keys().cloned().collect()).await?;
+        clear_throttles(cluster, &targets.keys().cloned().collect()).await?;
     }
+
     match await_metadata(cluster, targets, |replicas, ids| replicas == ids).await? {
         0 => Ok(()),
         count => Err(Failure::new(format!(
@@ -155,14 +159,15 @@ fn lacking(
     targets.iter().filter(lacks).count()
 }
 
+/// Requests new replicas for partitions, or cancels their moves where the target is `None`.
 async fn reassign(
     cluster: &mut Cluster,
     targets: Vec<(&TopicPartition, Option<Vec<NodeId>>)>,
 ) -> Result<(), Failure> {
     let mut refused = Vec::new();
     // All requests are sent: a partition that is refused does not keep the others from changing.
-    for some in targets.chunks(REQUEST_MAX) {
-        refused.extend(reassignments::reassign(cluster, some.to_vec(), true).await?);
+    for batch in targets.chunks(REQUEST_MAX) {
+        refused.extend(reassignments::reassign(cluster, batch.to_vec(), true).await?);
     }
     // Ignore two errors: cancelling a move that has just ended, and moving a topic that was deleted.
     let is_moot = |code| matches!(code, ErrorCode::NoReassignmentInProgress | DELETED);
@@ -181,7 +186,7 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
     let mut moved: BTreeSet<TopicPartition> = BTreeSet::new();
     let began = Instant::now();
     let mut reported = None::<Instant>;
-    let mut first = None;
+    let mut left_at_start = None;
     let mut failures = 0;
     loop {
         let ongoing = match reassignments::ongoing(cluster).await {
@@ -191,18 +196,19 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            looked => looked?,
+            outcome => outcome?,
         };
         failures = 0;
         if ongoing.is_empty() {
             break;
         }
         moved.extend(ongoing.keys().cloned());
+
         if reported.is_none_or(|reported| reported.elapsed() >= REPORT)
             && let Ok(sizes) = look::sizes(cluster).await
         {
             let left = remaining(&ongoing, &sizes);
-            let copied = first.get_or_insert(left).saturating_sub(left);
+            let copied = left_at_start.get_or_insert(left).saturating_sub(left);
             let time = eta_ms(began.elapsed(), copied, left)
                 .map(|ms| format!(", about {}", units::span(ms)))
                 .unwrap_or_default();
@@ -212,32 +218,33 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
         }
         tokio::time::sleep(PAUSE).await;
     }
+
     if !moved.is_empty() {
-        clear_limits(cluster, &moved).await?;
+        clear_throttles(cluster, &moved).await?;
         elect(cluster, &moved).await?;
     }
     Ok(())
 }
 
 /// Removes the throttles of all brokers and of these partitions.
-async fn clear_limits(
+async fn clear_throttles(
     cluster: &mut Cluster,
     moved: &BTreeSet<TopicPartition>,
 ) -> Result<(), Failure> {
-    clear(cluster, &moved.iter().map(|place| place.topic.as_str()).collect()).await
+    remove_throttles(cluster, &moved.iter().map(|place| place.topic.as_str()).collect()).await
 }
 
 /// Removes the throttles of all brokers and topics, whichever moves they were for.
-pub(crate) async fn clear_all_limits(cluster: &mut Cluster) -> Result<(), Failure> {
+pub(crate) async fn clear_all_throttles(cluster: &mut Cluster) -> Result<(), Failure> {
     let topics = admin::topics::names(cluster).await?;
     let mut limited = Vec::new();
-    for some in topics.chunks(REQUEST_MAX) {
-        limited.extend(throttle::with_lists(cluster, some).await?);
+    for batch in topics.chunks(REQUEST_MAX) {
+        limited.extend(throttle::with_lists(cluster, batch).await?);
     }
-    clear(cluster, &limited.iter().map(String::as_str).collect()).await
+    remove_throttles(cluster, &limited.iter().map(String::as_str).collect()).await
 }
 
-async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Failure> {
+async fn remove_throttles(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Failure> {
     let brokers = cluster.node_ids().await?.into_iter().collect();
     throttle::clear_brokers(cluster, &brokers).await?;
     if topics.is_empty() {
@@ -245,7 +252,7 @@ async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Fai
     }
     let mut answer = cluster.ask(&alter_request(throttle::without_lists(topics))).await?;
     // Ignore deleted topics: reassignments take hours, and topics may be deleted meanwhile.
-    answer.responses.retain(|one| one.error_code != DELETED.code());
+    answer.responses.retain(|response| response.error_code != DELETED.code());
     Ok(answer.checked().map(drop)?)
 }
 
@@ -253,9 +260,9 @@ async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Fai
 fn remaining(ongoing: &Ongoing, sizes: &Sizes) -> u64 {
     let lacks = |(place, moving): (&TopicPartition, &Moving)| {
         let sizes = sizes.get(place)?;
-        let whole = sizes.values().max()?;
+        let full_size = sizes.values().max()?;
         let has = |id: &NodeId| sizes.get(id).copied().unwrap_or(0);
-        Some(moving.adding.iter().map(|id| whole - has(id)).sum::<u64>())
+        Some(moving.adding.iter().map(|id| full_size - has(id)).sum::<u64>())
     };
     ongoing.iter().filter_map(lacks).sum()
 }
@@ -272,24 +279,28 @@ fn needs_new_replicas(partition: &Partition, adding: &[NodeId]) -> bool {
     old < partition.min_in_sync.max(1).min(partition.in_sync.len())
 }
 
-/// Cancels the moves whose partitions can do without their new replicas. Returns their number, and the others.
+/// Cancels the moves whose partitions can do without their new replicas. Returns how many were
+/// cancelled, and the partitions that keep moving.
 pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<(usize, Vec<TopicPartition>), Failure> {
     let ongoing = reassignments::ongoing(cluster).await?;
     if ongoing.is_empty() {
         return Ok((0, Vec::new()));
     }
     let seen = look::whole(cluster).await?;
-    look::refuse(Vec::from_iter(seen.lacks_min_isr(ongoing.keys().map(|it| it.topic.as_str()))))?;
+    look::refuse(Vec::from_iter(
+        seen.lacks_min_isr(ongoing.keys().map(|place| place.topic.as_str())),
+    ))?;
     let layout = look::layout_of(&seen);
-    let (kept, moving): (Vec<_>, Vec<_>) = ongoing.keys().cloned().partition(|place| {
+
+    let (kept, cancelled): (Vec<_>, Vec<_>) = ongoing.keys().cloned().partition(|place| {
         let both = layout.partitions.get(place).zip(ongoing.get(place));
         both.is_some_and(|(partition, moving)| needs_new_replicas(partition, &moving.adding))
     });
-    reassign(cluster, moving.iter().map(|place| (place, None)).collect()).await?;
+    reassign(cluster, cancelled.iter().map(|place| (place, None)).collect()).await?;
     if kept.is_empty() {
-        clear_limits(cluster, &moving.iter().cloned().collect()).await?;
+        clear_throttles(cluster, &cancelled.iter().cloned().collect()).await?;
     }
-    Ok((moving.len(), kept))
+    Ok((cancelled.len(), kept))
 }
 
 /// Elects the preferred leaders of partitions. A partition whose preferred leader is not in sync keeps its leader.
@@ -328,16 +339,17 @@ pub(crate) async fn hand_over(
 /// Keeps new replicas away from a broker, or lets them come again. Returns false if the broker cannot do that, or its
 /// operator has cordoned some of its directories.
 pub(crate) async fn cordon(cluster: &mut Cluster, id: NodeId, on: bool) -> Result<bool, Failure> {
-    let known =
+    let values =
         settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
-    let Some(now) = known.get(CORDON).map(|value| value.clone().unwrap_or_default()) else {
+    let Some(current) = values.get(CORDON).map(|value| value.clone().unwrap_or_default()) else {
         return Ok(false);
     };
-    match (on, now.as_str()) {
+    match (on, current.as_str()) {
         (true, ALL_DIRS) | (false, "") => return Ok(true),
         (true, "") | (false, ALL_DIRS) => {}
         _ => return Ok(false),
     }
+
     let request =
         alter_request(vec![settings::change(BROKER, id, [(CORDON, on.then_some(ALL_DIRS))])]);
     let changed = cluster.node(id).await?.ask(&request).await?.checked();
@@ -438,7 +450,7 @@ mod tests {
         });
         let time_limit = Duration::from_secs(20);
         let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
-        let outcome = clear_limits(&mut cluster, &[TopicPartition::new("t", 0)].into()).await;
+        let outcome = clear_throttles(&mut cluster, &[TopicPartition::new("t", 0)].into()).await;
         assert!(outcome.is_ok(), "{outcome:?}");
     }
 
@@ -484,7 +496,7 @@ mod tests {
         });
         let time_limit = Duration::from_secs(20);
         let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
-        let outcome = clear_all_limits(&mut cluster).await;
+        let outcome = clear_all_throttles(&mut cluster).await;
         assert!(outcome.is_ok(), "{outcome:?}");
         assert_eq!(*cleared.lock(), ["moved"]);
     }

@@ -20,17 +20,18 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// The cost of new replicas for partitions.
-    pub(crate) fn of(layout: &Layout, targets: &Assignment) -> Self {
+    /// Computes how much data must be copied to give partitions the replicas in `targets`.
+    pub(crate) fn new(layout: &Layout, targets: &Assignment) -> Self {
         let mut cost = Self::default();
-        let (mut sent, mut received): (BTreeMap<_, u64>, BTreeMap<_, u64>) = Default::default();
+        let mut sent = BTreeMap::<_, u64>::new();
+        let mut received = BTreeMap::<_, u64>::new();
         for (place, replicas) in targets {
-            let Some(now) = layout.partitions.get(place) else { continue };
-            for id in replicas.iter().filter(|id| !now.replicas.contains(id)) {
+            let Some(partition) = layout.partitions.get(place) else { continue };
+            for id in replicas.iter().filter(|id| !partition.replicas.contains(id)) {
                 cost.replicas += 1;
-                cost.bytes += now.bytes;
-                *sent.entry(now.leader).or_default() += now.bytes;
-                *received.entry(*id).or_default() += now.bytes;
+                cost.bytes += partition.bytes;
+                *sent.entry(partition.leader).or_default() += partition.bytes;
+                *received.entry(*id).or_default() += partition.bytes;
             }
         }
         cost.busiest = sent.into_values().chain(received.into_values()).max().unwrap_or(0);
@@ -44,6 +45,7 @@ impl Cost {
     }
 }
 
+/// What one broker holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) replicas: usize,
@@ -74,7 +76,7 @@ pub(crate) fn loads(layout: &Layout, targets: &Assignment) -> BTreeMap<NodeId, (
 
 /// A plan as JSON.
 pub(crate) fn json(layout: &Layout, plan: &Plan, rate: Option<i64>) -> Value {
-    let cost = Cost::of(layout, &plan.targets);
+    let cost = Cost::new(layout, &plan.targets);
     let partitions = plan.targets.iter().map(|(place, replicas)| {
         json!({
             "topic": place.topic,
@@ -88,6 +90,7 @@ pub(crate) fn json(layout: &Layout, plan: &Plan, rate: Option<i64>) -> Value {
     let brokers = loads.iter().map(
         |(id, (before, after))| json!({"id": id, "before": load(before), "after": load(after)}),
     );
+
     json!({
         "replicas": cost.replicas,
         "bytes": cost.bytes,
@@ -109,7 +112,7 @@ mod tests {
         let target =
             |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());
         let targets = [target(0, &[3, 2]), target(1, &[1, 3]), target(2, &[1, 2])].into();
-        let cost = Cost::of(&layout, &targets);
+        let cost = Cost::new(&layout, &targets);
         // One partition only has its replicas reordered, which costs nothing.
         assert_eq!((cost.replicas, cost.bytes), (2, 2_000_000_000));
         assert_eq!(cost.time_ms(10_000_000), 200_000);

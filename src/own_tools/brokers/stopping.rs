@@ -16,7 +16,7 @@ pub(crate) enum Harm {
     NoWrites { partition: TopicPartition, left: usize, needed: usize },
     /// The remaining controllers are not a majority.
     NoMajority { left: usize, voters: usize },
-    /// The node could not return, because of this problem of this node.
+    /// The stopped node could not start again, because the given node reports the given problem.
     NoReturn(NodeId, String),
     /// Harm cannot be ruled out, for this reason.
     Unknown(String),
@@ -45,9 +45,10 @@ impl fmt::Display for Harm {
     }
 }
 
-/// The harm that stopping node `id` would do, or may do, because the survey has not `seen` all that matters.
+/// Lists the harm that stopping node `id` would do, and the reasons why harm cannot be ruled out.
 pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
-    let shared = layout.hosted(id).filter(|(_, it)| layout.others_in_sync(it, id).count() > 0);
+    let shared =
+        layout.hosted(id).filter(|(_, partition)| layout.others_in_sync(partition, id).count() > 0);
     let topics = shared.map(|(place, _)| place.topic.as_str());
     let mut unknown = Vec::from_iter(seen.lacks_min_isr(topics));
     for problem in seen.troubles().iter().filter(|problem| problem.node != id) {
@@ -55,6 +56,7 @@ pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
             unknown.push(format!("broker {} {}", problem.node, problem.text));
         }
     }
+
     let stranding = seen.problems.iter().filter(|problem| problem.would_strand(id));
     let no_return = stranding.map(|problem| Harm::NoReturn(problem.node, problem.text.clone()));
     no_return.chain(unknown.into_iter().map(Harm::Unknown)).chain(known_harm(layout, id)).collect()
@@ -62,8 +64,10 @@ pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
 
 /// Marks the nodes that cannot stand in for another, although the metadata does not show that yet.
 pub(crate) fn discount_failing(seen: &Seen, layout: &mut Layout) {
-    let stuck =
-        seen.problems.iter().filter(|it| matches!(it.code, Code::DiskFull | Code::DiskHangs));
+    let stuck = seen
+        .problems
+        .iter()
+        .filter(|problem| matches!(problem.code, Code::DiskFull | Code::DiskHangs));
     for id in stuck.map(|problem| &problem.node).chain(&seen.stale) {
         layout.brokers.entry(*id).and_modify(|broker| broker.serves = false);
     }
@@ -83,15 +87,16 @@ pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
             harm.push(Harm::NoMajority { left, voters });
         }
     }
+
     for (place, partition) in layout.hosted(id) {
         let needed = partition.min_in_sync;
-        let now = partition.in_sync.len();
+        let in_sync = partition.in_sync.len();
         if partition.leader.is_none() || !partition.in_sync.contains(&id) {
             continue;
         }
         match layout.others_in_sync(partition, id).count() {
             0 => harm.push(Harm::Offline(place.clone())),
-            left if left < needed && needed <= now => {
+            left if left < needed && needed <= in_sync => {
                 harm.push(Harm::NoWrites { partition: place.clone(), left, needed });
             }
             _ => {}

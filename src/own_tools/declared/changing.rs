@@ -1,7 +1,7 @@
 //! Sends the steps of a plan to the cluster, many in a request.
 //!
-//! Denials come first and go last, and masks come before grants. So an interruption never leaves more access than
-//! there was before, or will be afterwards.
+//! ACLs that deny are added first and removed last, and masks are set before access is granted. So an
+//! interruption never leaves more access than there was before, or will be afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -32,6 +32,7 @@ const ERRORS_SHOWN: usize = 20;
 
 type Sent = Result<(), Failure>;
 
+/// Sends the steps of a plan, and collects the errors of single items.
 struct Sender<'a> {
     cluster: &'a mut Cluster,
     wanted: &'a Wanted,
@@ -44,13 +45,14 @@ struct Sender<'a> {
 pub(super) async fn rehearse(cluster: &mut Cluster, wanted: &Wanted, plan: &Plan) -> Sent {
     let mut sender =
         Sender { cluster, wanted, steps: &plan.steps, validate_only: true, errors: Vec::new() };
-    sender.limits().await?;
-    sender.topics().await?;
-    sender.links(false).await?;
-    sender.verdict()
+    sender.send_limits().await?;
+    sender.send_topics().await?;
+    sender.send_links(false).await?;
+    sender.check_errors()
 }
 
-/// Makes the steps. No cluster shows a secret, so `with_secrets` sends them all again.
+/// Makes the steps. A cluster does not show secrets, so a plan cannot tell whether they have
+/// changed; `with_secrets` sends all of them again.
 pub(super) async fn carry_out(
     cluster: &mut Cluster,
     wanted: &Wanted,
@@ -59,44 +61,48 @@ pub(super) async fn carry_out(
 ) -> Sent {
     let mut sender =
         Sender { cluster, wanted, steps: &plan.steps, validate_only: false, errors: Vec::new() };
-    sender.acls(|step| step.item.is_denial() && step.value().is_some()).await?;
-    sender.limits().await?;
-    sender.topics().await?;
-    sender.verdict()?;
-    sender.acls(|step| !step.item.is_denial() && step.value().is_some()).await?;
-    sender.passwords(with_secrets).await;
-    sender.acls(|step| !step.item.is_denial() && step.value().is_none()).await?;
-    sender.acls(|step| step.item.is_denial() && step.value().is_none()).await?;
-    sender.links(with_secrets).await?;
-    sender.verdict()?;
-    sender.mirrors().await;
-    sender.verdict()
+    sender.send_acls(|step| step.item.is_denial() && step.value().is_some()).await?;
+    sender.send_limits().await?;
+    sender.send_topics().await?;
+    sender.check_errors()?;
+
+    sender.send_acls(|step| !step.item.is_denial() && step.value().is_some()).await?;
+    sender.send_passwords(with_secrets).await;
+    sender.send_acls(|step| !step.item.is_denial() && step.value().is_none()).await?;
+    sender.send_acls(|step| step.item.is_denial() && step.value().is_none()).await?;
+    sender.send_links(with_secrets).await?;
+    sender.check_errors()?;
+
+    sender.start_mirrors().await;
+    sender.check_errors()
 }
 
 impl Sender<'_> {
-    fn verdict(&self) -> Sent {
+    /// Fails if any step so far has failed.
+    fn check_errors(&self) -> Sent {
         let mut lines = Vec::from_iter(self.errors.iter().take(ERRORS_SHOWN).cloned());
-        lines.extend(
-            (self.errors.len() > ERRORS_SHOWN)
-                .then(|| format!("and {} more", self.errors.len() - ERRORS_SHOWN)),
-        );
+        if self.errors.len() > ERRORS_SHOWN {
+            lines.push(format!("and {} more", self.errors.len() - ERRORS_SHOWN));
+        }
         if lines.is_empty() { Ok(()) } else { Err(Failure::new(lines.join("\n"))) }
     }
 
+    /// Notes the error of the request for `item`, if it has one that matters.
     fn note<T>(&mut self, item: &Item, result: Result<T, ClientError>) {
         let Err(error) = result else { return };
-        // The rules that the plan changes come before its topics, and `steps` has checked these against them.
-        let is_outdated = || {
-            self.validate_only && self.steps.iter().any(|step| matches!(step.item, Item::Limit(_)))
-        };
+        // A rehearsal checks topics against the old rules. If the plan changes rules, its verdict is
+        // outdated, and `steps` has checked the topics against the new ones.
+        let has_outdated_rules =
+            self.validate_only && self.steps.iter().any(|step| matches!(step.item, Item::Limit(_)));
         match (item, error.code()) {
-            (Item::Topic(_), Some(ErrorCode::PolicyViolation)) if is_outdated() => {}
+            (Item::Topic(_), Some(ErrorCode::PolicyViolation)) if has_outdated_rules => {}
             // A request of a killed run may have arrived meanwhile. The next round compares the topic.
             (_, Some(ErrorCode::TopicAlreadyExists)) => {}
             _ => self.errors.push(self.wanted.about(item, error)),
         }
     }
 
+    /// Changes settings. `item` maps the name of a resource to the item to blame for its error.
     async fn alter(
         &mut self,
         resources: Vec<AlterConfigsResource>,
@@ -104,28 +110,29 @@ impl Sender<'_> {
     ) -> Sent {
         let mut request = settings::alter_request(resources);
         request.validate_only = self.validate_only;
-        for one in self.cluster.ask(&request).await?.responses {
+        for response in self.cluster.ask(&request).await?.responses {
             self.note(
-                &item(one.resource_name),
-                ClientError::check(one.error_code, one.error_message),
+                &item(response.resource_name),
+                ClientError::check(response.error_code, response.error_message),
             );
         }
         Ok(())
     }
 
-    async fn limits(&mut self) -> Sent {
+    /// Sends the steps for rules, tenants' limits and quotas.
+    async fn send_limits(&mut self) -> Sent {
         for step in self.steps {
             match &step.item {
                 Item::Limit(key) => {
                     let change = settings::change(settings::BROKER, "", [(key, step.value())]);
                     self.alter(vec![change], |_| step.item.clone()).await?;
                 }
-                Item::Quota(of, key) => {
-                    let entity = of.iter().map(|(kind, name)| {
-                        (kind.clone(), (name != DEFAULT).then(|| name.clone()))
+                Item::Quota(names, key) => {
+                    let entity = names.iter().map(|(kind, name)| {
+                        (kind.clone(), if name == DEFAULT { None } else { Some(name.clone()) })
                     });
                     let values =
-                        vec![(key.clone(), step.value().and_then(|it| it.parse::<f64>().ok()))];
+                        vec![(key.clone(), step.value().and_then(|text| text.parse::<f64>().ok()))];
                     let mut request =
                         quotas::alter_request([Quota { entity: entity.collect(), values }]);
                     request.validate_only = self.validate_only;
@@ -138,24 +145,27 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn topics(&mut self) -> Sent {
-        let (mut new, mut changed, validate_only) = (Vec::new(), Vec::new(), self.validate_only);
+    /// Adds partitions, changes the settings of topics, and creates topics, in this order.
+    async fn send_topics(&mut self) -> Sent {
+        let validate_only = self.validate_only;
+        let mut new_topics = Vec::new();
+        let mut changed = Vec::new();
         for Step { item, action, .. } in self.steps {
             let Item::Topic(name) = item else { continue };
             match action {
-                Action::Create(it) => {
-                    new.push(topics::new(
+                Action::Create(topic) => {
+                    new_topics.push(topics::new(
                         name,
-                        it.partitions.unwrap_or(-1),
-                        it.replicas.unwrap_or(-1),
-                        it.config.clone(),
+                        topic.partitions.unwrap_or(-1),
+                        topic.replicas.unwrap_or(-1),
+                        topic.config.clone(),
                     ));
                 }
-                Action::Alter(all) => {
+                Action::Alter(changes) => {
                     changed.push(settings::change(
                         settings::TOPIC,
                         name,
-                        all.iter().map(|(key, [_, new])| (key, new.clone())),
+                        changes.iter().map(|(key, [_, new])| (key, new.clone())),
                     ));
                 }
                 &Action::Grow(count) => {
@@ -177,17 +187,20 @@ impl Sender<'_> {
                 Action::Set(..) | Action::Remove => {}
             }
         }
-        for some in changed.chunks(BATCH) {
-            self.alter(some.to_vec(), Item::Topic).await?;
+
+        for batch in changed.chunks(BATCH) {
+            self.alter(batch.to_vec(), Item::Topic).await?;
         }
-        let widest = new.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
-        for some in new.chunks(((PARTITIONS_MAX / widest) as usize).clamp(1, BATCH)) {
-            let mut request = topics::create_request(some.to_vec(), TIMEOUT_MS);
+
+        let widest = new_topics.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
+        let batch_size = ((PARTITIONS_MAX / widest) as usize).clamp(1, BATCH);
+        for batch in new_topics.chunks(batch_size) {
+            let mut request = topics::create_request(batch.to_vec(), TIMEOUT_MS);
             request.validate_only = validate_only;
-            for one in self.cluster.ask(&request).await?.topics {
+            for result in self.cluster.ask(&request).await?.topics {
                 self.note(
-                    &Item::Topic(one.name),
-                    ClientError::check(one.error_code, one.error_message),
+                    &Item::Topic(result.name),
+                    ClientError::check(result.error_code, result.error_message),
                 );
             }
         }
@@ -195,35 +208,42 @@ impl Sender<'_> {
     }
 
     /// Makes the steps of ACLs that `is_due` picks. They must all add, or all remove.
-    async fn acls(&mut self, is_due: fn(&Step) -> bool) -> Sent {
-        let due =
-            Vec::from_iter(self.steps.iter().filter(|step| is_due(step)).filter_map(|step| {
-                match &step.item {
-                    Item::Acl(acl) => Some((step, acl)),
-                    _ => None,
-                }
-            }));
-        for some in due.chunks(BATCH) {
-            let each = some.iter().map(|(_, acl)| (*acl).clone());
-            if some[0].0.value().is_none() {
-                acls::delete(self.cluster, each.map(acls::exactly).collect())
-                    .await?
-                    .into_iter()
-                    .try_for_each(|it| it.map(drop))?;
-                continue;
-            }
-            for ((step, _), one) in
-                some.iter().zip(self.cluster.ask(&acls::create_request(each)).await?.results)
+    async fn send_acls(&mut self, is_due: fn(&Step) -> bool) -> Sent {
+        let mut due = Vec::new();
+        for step in self.steps {
+            if is_due(step)
+                && let Item::Acl(acl) = &step.item
             {
-                self.note(&step.item, ClientError::check(one.error_code, one.error_message));
+                due.push((step, acl));
             }
         }
-        self.verdict()
+
+        for batch in due.chunks(BATCH) {
+            let bindings = batch.iter().map(|(_, acl)| (*acl).clone());
+            let is_removal = batch[0].0.value().is_none();
+            if is_removal {
+                for result in
+                    acls::delete(self.cluster, bindings.map(acls::exactly).collect()).await?
+                {
+                    result?;
+                }
+                continue;
+            }
+            let results = self.cluster.ask(&acls::create_request(bindings)).await?.results;
+            for ((step, _), result) in batch.iter().zip(results) {
+                self.note(&step.item, ClientError::check(result.error_code, result.error_message));
+            }
+        }
+        self.check_errors()
     }
 
-    async fn passwords(&mut self, with_secrets: bool) {
-        let again = self.wanted.secrets.keys().filter(|_| with_secrets);
-        for item in BTreeSet::from_iter(self.steps.iter().map(|step| &step.item).chain(again)) {
+    /// Sets and removes SCRAM credentials. `with_secrets` also sets those that already exist.
+    async fn send_passwords(&mut self, with_secrets: bool) {
+        let mut items = BTreeSet::from_iter(self.steps.iter().map(|step| &step.item));
+        if with_secrets {
+            items.extend(self.wanted.secrets.keys());
+        }
+        for item in items {
             let Item::Password(user, name) = item else { continue };
             let Some(mechanism) = Mechanism::from_name(name) else { continue };
             let result = match self.wanted.secrets.get(item) {
@@ -237,24 +257,29 @@ impl Sender<'_> {
         }
     }
 
-    async fn links(&mut self, with_secrets: bool) -> Sent {
-        let mut all = BTreeMap::<&String, (&str, BTreeMap<String, Option<String>>)>::new();
-        let again = self
-            .wanted
-            .secrets
-            .iter()
-            .filter(|_| with_secrets)
-            .map(|(item, value)| (item, Some(value)));
-        for (item, value) in self.steps.iter().map(|step| (&step.item, step.value())).chain(again) {
+    /// Creates, changes and deletes links, with one request for each. `with_secrets` also sends the
+    /// links that have secrets, even if no step changes them.
+    async fn send_links(&mut self, with_secrets: bool) -> Sent {
+        let mut items = Vec::from_iter(self.steps.iter().map(|step| (&step.item, step.value())));
+        if with_secrets {
+            items.extend(self.wanted.secrets.iter().map(|(item, value)| (item, Some(value))));
+        }
+
+        // Each affected setting starts out as removed. Below, those in the files get their values.
+        let mut links = BTreeMap::<&String, (&str, BTreeMap<String, Option<String>>)>::new();
+        for (item, value) in items {
             let (Item::Link(name) | Item::LinkSetting(name, _)) = item else { continue };
-            let (action, changes) = all.entry(name).or_insert(("alter", BTreeMap::new()));
+            let (action, changes) = links.entry(name).or_insert(("alter", BTreeMap::new()));
             match (item, value) {
-                (Item::LinkSetting(_, key), _) => drop(changes.insert(key.clone(), None)),
+                (Item::LinkSetting(_, key), _) => {
+                    changes.insert(key.clone(), None);
+                }
                 (_, Some(_)) => *action = "create",
                 (_, None) => *action = "delete",
             }
         }
-        for (name, (action, mut changes)) in all {
+
+        for (name, (action, mut changes)) in links {
             changes.extend(
                 self.wanted.link(name).settings.into_iter().map(|(key, value)| (key, Some(value))),
             );
@@ -263,15 +288,17 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn mirrors(&mut self) {
+    /// Starts the new mirrors, and retries for a while those whose link is not ready.
+    async fn start_mirrors(&mut self) {
         let began = Instant::now();
-        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let mut topics_by_link = BTreeMap::<_, Vec<_>>::new();
         for step in self.steps {
             if let Item::Mirror(link, topic) = &step.item {
-                all.entry(link).or_default().push(topic.clone());
+                topics_by_link.entry(link).or_default().push(topic.clone());
             }
         }
-        for (link, mut left) in all {
+
+        for (link, mut left) in topics_by_link {
             while !left.is_empty() {
                 let results =
                     many::start(self.cluster, link, &std::mem::take(&mut left), Start::default())

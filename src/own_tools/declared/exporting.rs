@@ -12,9 +12,10 @@ use vltava_config::topic_rules;
 use vltava_protocol::mirrors::link::is_secret;
 use vltava_protocol::tenants;
 
+/// Returns the YAML file that declares what the cluster has. Secrets of links become references to
+/// variables of the environment.
 pub(super) fn text(present: &Present) -> Result<String, Failure> {
     let mut file = json!({});
-    let mut acls = BTreeMap::<_, Vec<_>>::new();
     for (name, topic) in present.topics.iter().filter(|(name, _)| !is_private(name)) {
         let entry = &mut file["topics"][name];
         *entry = match present.running(name) {
@@ -26,6 +27,9 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
             entry["config"][key] = plain(value);
         }
     }
+
+    // The ACLs that differ only in their operation become one entry.
+    let mut acls = BTreeMap::<_, Vec<_>>::new();
     for (item, value) in &present.items {
         match item {
             Item::Limit(key) => match tenants::prefix_in(key) {
@@ -35,11 +39,11 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
                 }
                 None => file["rules"][&key[topic_rules::PREFIX.len()..]] = json!(value),
             },
-            Item::Quota(of, key) => {
-                match of.get("user").filter(|it| of.len() == 1 && *it != DEFAULT) {
+            Item::Quota(entity, key) => {
+                match entity.get("user").filter(|user| entity.len() == 1 && *user != DEFAULT) {
                     Some(user) => file["users"][user]["quotas"][key] = plain(value),
                     None => {
-                        let mut quota = json!(of);
+                        let mut quota = json!(entity);
                         quota[key] = plain(value);
                         push(&mut file["quotas"], quota);
                     }
@@ -49,7 +53,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
                 push(&mut file["users"][user]["mechanisms"], json!(mechanism))
             }
             Item::Acl(acl) => {
-                let mut rule = Rule::of(acl);
+                let mut rule = Rule::from_acl(acl);
                 let operation = std::mem::take(&mut rule.operation);
                 acls.entry((&acl.principal, rule)).or_default().push(operation);
             }
@@ -61,6 +65,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
             Item::Topic(_) | Item::Link(_) | Item::Mirror(..) => {}
         }
     }
+
     for ((principal, rule), operations) in acls {
         let acl = acl_entry(rule, &operations);
         match principal.strip_prefix("User:").filter(|user| !user.starts_with("User:")) {
@@ -68,9 +73,9 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
             None => push(&mut file["principals"][principal]["acls"], acl),
         }
     }
-    for (name, mirror) in
-        present.mirrors.keys().filter_map(|name| Some((name, present.running(name)?)))
-    {
+
+    for name in present.mirrors.keys() {
+        let Some(mirror) = present.running(name) else { continue };
         push(&mut file["links"][&mirror.link]["topics"], json!(mirror.name_at_source(name)));
     }
     serde_saphyr::to_string(&file).map_err(|error| Failure::new(error.to_string()))
@@ -83,7 +88,7 @@ fn acl_entry(rule: Rule, operations: &[String]) -> Value {
         ("permission", rule.permission, "allow"),
         ("host", rule.host, "*"),
     ];
-    for (key, value, _) in others.into_iter().filter(|(_, value, usual)| value != usual) {
+    for (key, value, _) in others.into_iter().filter(|(_, value, default)| value != default) {
         acl[key] = json!(value);
     }
     acl
@@ -98,7 +103,7 @@ fn plain(text: &str) -> Value {
 
 fn push(list: &mut Value, value: Value) {
     match list {
-        Value::Array(all) => all.push(value),
+        Value::Array(values) => values.push(value),
         _ => *list = json!([value]),
     }
 }

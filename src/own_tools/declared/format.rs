@@ -84,11 +84,13 @@ pub(super) struct Link {
     pub(super) topics: Vec<Spanned<String>>,
 }
 
-/// The documents of a file. The error has the line, but not its text, which may hold a secret.
+/// Parses the YAML documents of a file. An error has the line number, but not the line's text, which
+/// may hold a secret.
 pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
     let text = encoding::decode(bytes)
         .filter(|text| !text.contains('\0'))
         .ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+
     let mut options = Options::default();
     options.with_snippet = false;
     options.strict_booleans = true;
@@ -100,25 +102,30 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
         // One anchor may serve all topics.
         budget.enforce_alias_anchor_ratio = false;
     }
+
     let files =
-        serde_saphyr::from_str_multiple_with_options::<Option<File>, Vec<_>>(&text, options);
-    let files = files.map_err(|error| {
-        let line = error.location().map_or(0, |at| at.line());
-        let source = text.lines().nth((line as usize).saturating_sub(1)).unwrap_or_default();
-        let hint = match source.chars().find(|it| "\t\u{a0}\u{200b}\u{feff}“”‘’".contains(*it))
-        {
-            Some(odd) => format!(". The line has the character {}", odd.escape_default()),
-            None => String::new(),
-        };
-        format!(
-            "{path}:{line}: {}{hint}",
-            error.render_with_formatter(&serde_saphyr::UserMessageFormatter)
-        )
-    });
-    Ok(files?.into_iter().flatten().collect())
+        serde_saphyr::from_str_multiple_with_options::<Option<File>, Vec<_>>(&text, options)
+            .map_err(|error| {
+                let line = error.location().map_or(0, |location| location.line());
+                // Point out characters that are invisible, or that a word processor has put in.
+                let source =
+                    text.lines().nth((line as usize).saturating_sub(1)).unwrap_or_default();
+                let hint = match source
+                    .chars()
+                    .find(|letter| "\t\u{a0}\u{200b}\u{feff}“”‘’".contains(*letter))
+                {
+                    Some(odd) => format!(". The line has the character {}", odd.escape_default()),
+                    None => String::new(),
+                };
+                format!(
+                    "{path}:{line}: {}{hint}",
+                    error.render_with_formatter(&serde_saphyr::UserMessageFormatter)
+                )
+            })?;
+    Ok(files.into_iter().flatten().collect())
 }
 
-/// A list whose last entry was removed has no value at all.
+/// Deserializes a list that may be null, as it is in YAML once its last entry has been removed.
 fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
@@ -147,7 +154,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Named<T>, A::Error> {
-        let mut all = Vec::new();
+        let mut entries = Vec::new();
         while let Some((name, value)) = map.next_entry::<Spanned<String>, Option<T>>()? {
             let empty = || {
                 serde::de::Error::custom(format!(
@@ -156,9 +163,9 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<T> {
                 ))
             };
             let value = value.ok_or_else(empty)?;
-            all.push((name.value, name.referenced.line(), value));
+            entries.push((name.value, name.referenced.line(), value));
         }
-        Ok(Named(all))
+        Ok(Named(entries))
     }
 }
 

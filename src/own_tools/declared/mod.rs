@@ -6,11 +6,13 @@
 //! its topic ─► record ───────┘
 //! ```
 //!
-//! `model` has their common values, and `exporting` the way back to a file. The Helm chart shares `overrides`, the ACLs
-//! of `model`, and the reading of topics.
+//! `model` has their common types, and `exporting` turns a cluster back into a file. The Helm chart
+//! shares `overrides`, the ACLs of `model`, and the reading of topics. The "record" is a compacted
+//! topic in which `apply` notes what it has created.
 //!
 //! * Nothing changes before all files are read, all secrets are found, and the cluster has accepted the rehearsal.
-//! * A change is recorded before it is made, and only what is recorded is ever removed. No topic is.
+//! * A change is recorded before it is made, and only what is recorded is ever removed. A topic is
+//!   never removed.
 //! * A mirror starts only into a topic that does not exist. No step stops, resumes or truncates one.
 
 mod changing;
@@ -48,7 +50,8 @@ const DIFFERS: i32 = 4;
 /// The longest wait until a broker shows a change.
 const SPREAD_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
-/// A mirror or a topic gets some of its settings only in the round after its creation.
+/// The most rounds of `apply`. A mirror or a topic gets some of its settings only in the round after
+/// its creation.
 const ROUNDS_MAX: usize = 3;
 
 /// Runs `vltava export` and returns the exit code.
@@ -81,12 +84,13 @@ pub(crate) fn apply(args: &[String]) -> i32 {
         let (wanted, mut record, mut plan) = prepare(parsed, cluster, true).await?;
         say(&plan.text());
         for round in 0..ROUNDS_MAX {
-            let untouched = |it: Failure| match round {
-                0 => Failure { why: format!("{}\nNothing has changed.", it.why), ..it },
-                _ => it,
+            let untouched = |failure: Failure| match round {
+                0 => Failure { why: format!("{}\nNothing has changed.", failure.why), ..failure },
+                _ => failure,
             };
             check_consent(parsed, &plan).map_err(untouched)?;
             changing::rehearse(cluster, &wanted, &plan).await.map_err(untouched)?;
+
             record.write(cluster, &plan.during).await?;
             changing::carry_out(cluster, &wanted, &plan, round == 0).await?;
             plan = await_brokers(cluster, &wanted, &record, &plan.steps).await?;
@@ -101,6 +105,7 @@ pub(crate) fn apply(args: &[String]) -> i32 {
     })
 }
 
+/// Reads the files and the record of earlier runs, and makes the first plan.
 async fn prepare(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -110,25 +115,33 @@ async fn prepare(
     let record =
         Record::read(cluster, parsed.value("state-topic").unwrap_or(APPLIED_TOPIC), &wanted.owner)
             .await?;
-    let plan = look(cluster, &wanted, &record).await?;
+    let plan = make_plan(cluster, &wanted, &record).await?;
     Ok((wanted, record, plan))
 }
 
-async fn look(cluster: &mut Cluster, wanted: &Wanted, record: &Record) -> Result<Plan, Failure> {
+/// Reads from the cluster what the files or the record name, and plans the steps.
+async fn make_plan(
+    cluster: &mut Cluster,
+    wanted: &Wanted,
+    record: &Record,
+) -> Result<Plan, Failure> {
     let named = wanted.places.keys().chain(record.own.keys()).collect();
     let present = cluster.retry(async |cluster| Present::read(cluster, Some(&named)).await).await?;
     Plan::new(wanted, &present, record).map_err(Failure::new)
 }
 
+/// Fails if a step needs an option, such as `--prune`, that the command line lacks.
 fn check_consent(parsed: &Parsed, plan: &Plan) -> Result<(), Failure> {
     let lacking = plan.steps.iter().flat_map(|step| &step.needs).filter(|flag| !parsed.has(flag));
-    match BTreeSet::from_iter(lacking.map(|flag| format!("--{flag}"))) {
-        flags if flags.is_empty() => Ok(()),
-        flags => Err(Failure::new(format!("these changes need {}.", command::list(flags)))),
+    let flags = BTreeSet::from_iter(lacking.map(|flag| format!("--{flag}")));
+    if flags.is_empty() {
+        return Ok(());
     }
+    Err(Failure::new(format!("these changes need {}.", command::list(flags))))
 }
 
-/// Waits until no broker lacks one of the steps that are `done`. Returns what is left to do then.
+/// Waits until every broker shows the steps that are `done`, by planning against each broker in turn.
+/// Returns the plan for what is left to do.
 async fn await_brokers(
     cluster: &mut Cluster,
     wanted: &Wanted,
@@ -137,27 +150,34 @@ async fn await_brokers(
 ) -> Result<Plan, Failure> {
     let done = BTreeSet::from_iter(done.iter().map(|step| (&step.item, &step.action)));
     let began = Instant::now();
-    let mut shown = BTreeSet::new();
+    let mut confirmed = BTreeSet::new();
     loop {
         // A broker may leave the cluster meanwhile.
         let ids = cluster.node_ids().await?;
-        let waiting = cluster.nodes().find(|it| ids.contains(&it.id) && !shown.contains(&it.id));
-        let Some((id, address)) = waiting.map(|it| (it.id, it.address())) else {
-            return look(cluster, wanted, record).await;
+        let waiting =
+            cluster.nodes().find(|node| ids.contains(&node.id) && !confirmed.contains(&node.id));
+        let Some((id, address)) = waiting.map(|node| (node.id, node.address())) else {
+            return make_plan(cluster, wanted, record).await;
         };
+
         cluster.ask_only(Some(address));
-        let seen = look(cluster, wanted, record).await.and_then(|plan| {
-            let lacking = plan.steps.iter().find(|step| done.contains(&(&step.item, &step.action)));
-            lacking.map_or(Ok(()), |step| Err(Failure::new(step.to_string())))
+        let outcome = make_plan(cluster, wanted, record).await.and_then(|plan| {
+            match plan.steps.iter().find(|step| done.contains(&(&step.item, &step.action))) {
+                Some(lacking) => Err(Failure::new(lacking.to_string())),
+                None => Ok(()),
+            }
         });
         cluster.ask_only(None);
-        match seen {
-            Ok(()) => drop(shown.insert(id)),
+
+        match outcome {
+            Ok(()) => {
+                confirmed.insert(id);
+            }
             Err(_) if began.elapsed() < SPREAD_MAX => tokio::time::sleep(PAUSE).await,
-            Err(it) => {
+            Err(failure) => {
                 return Err(Failure::new(format!(
                     "broker {id} does not show the result: {}",
-                    it.why
+                    failure.why
                 )));
             }
         }

@@ -12,7 +12,8 @@ use vltava_security::vocabulary::{Operation, PatternType, PermissionType, Resour
 /// The name that stands for the default user, client or address of a quota.
 pub(super) const DEFAULT: &str = "<default>";
 
-/// One thing with a name. The record has these as JSON, so their form must stay.
+/// One thing that a file can declare, identified by its name. The record stores items as JSON, so
+/// their serialized form must not change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Item {
@@ -53,39 +54,35 @@ pub(crate) struct Rule {
 }
 
 impl Rule {
+    /// Converts the rule into an ACL for `principal`. The error names the word that is not valid.
     pub(crate) fn acl(&self, principal: String) -> Result<Acl, String> {
         // The codes up to 1 are those of "unknown" and "any", which only filters have.
-        let known = |code: Option<i8>, word: &str, kind| {
-            code.filter(|it| *it > 1).ok_or(format!("an ACL has no {kind} '{word}'"))
+        let check = |code: Option<i8>, word: &str, kind| {
+            code.filter(|code| *code > 1).ok_or(format!("an ACL has no {kind} '{word}'"))
         };
-        let pattern = PatternType::from_name(&self.pattern).filter(|it| *it != PatternType::Match);
+        let resource = ResourceType::from_name(&self.resource).map(|resource| resource.code());
+        let pattern = PatternType::from_name(&self.pattern)
+            .filter(|pattern| *pattern != PatternType::Match)
+            .map(|pattern| pattern.code());
+        let operation = Operation::from_name(&self.operation).map(|operation| operation.code());
+        let permission =
+            PermissionType::from_name(&self.permission).map(|permission| permission.code());
+
         let codes = [
-            known(
-                ResourceType::from_name(&self.resource).map(|it| it.code()),
-                &self.resource,
-                "resource",
-            )?,
-            known(pattern.map(|it| it.code()), &self.pattern, "pattern")?,
-            known(
-                Operation::from_name(&self.operation).map(|it| it.code()),
-                &self.operation,
-                "operation",
-            )?,
-            known(
-                PermissionType::from_name(&self.permission).map(|it| it.code()),
-                &self.permission,
-                "permission",
-            )?,
+            check(resource, &self.resource, "resource")?,
+            check(pattern, &self.pattern, "pattern")?,
+            check(operation, &self.operation, "operation")?,
+            check(permission, &self.permission, "permission")?,
         ];
         Ok(Acl::new(codes, [self.name.clone(), principal, self.host.clone()]))
     }
 
-    pub(super) fn of(acl: &Acl) -> Self {
+    pub(super) fn from_acl(acl: &Acl) -> Self {
         let [resource, pattern, operation, permission] =
-            spelled(acl.codes()).map(|it| it.unwrap_or("Unknown"));
-        let small = |word: &str| word[..1].to_lowercase() + &word[1..];
+            spelled(acl.codes()).map(|word| word.unwrap_or("Unknown"));
+        let decapitalize = |word: &str| word[..1].to_lowercase() + &word[1..];
         Self {
-            resource: small(resource),
+            resource: decapitalize(resource),
             name: acl.resource_name.clone(),
             pattern: pattern.to_lowercase(),
             operation: operation.to_owned(),
@@ -103,10 +100,12 @@ impl Item {
             Self::Topic(name) => format!("topic {name}"),
             Self::Password(user, _) => format!("User:{user}"),
             Self::Acl(acl) => acl.principal.clone(),
-            Self::Quota(of, _) => match of.get("user").filter(|it| of.len() == 1 && *it != DEFAULT)
+            Self::Quota(entity, _) => match entity
+                .get("user")
+                .filter(|user| entity.len() == 1 && *user != DEFAULT)
             {
                 Some(user) => format!("User:{user}"),
-                None => Vec::from_iter(of.iter().map(|(kind, name)| format!("{kind} {name}")))
+                None => Vec::from_iter(entity.iter().map(|(kind, name)| format!("{kind} {name}")))
                     .join(" and "),
             },
             Self::Link(link) | Self::LinkSetting(link, _) | Self::Mirror(link, _) => {
@@ -129,7 +128,8 @@ impl fmt::Display for Item {
             Self::Password(_, mechanism) => write!(f, "{entry}: password for {mechanism}"),
             Self::Mirror(_, topic) => write!(f, "{entry}: mirror {topic}"),
             Self::Acl(acl) => {
-                let Rule { resource, name, pattern, operation, permission, host } = Rule::of(acl);
+                let Rule { resource, name, pattern, operation, permission, host } =
+                    Rule::from_acl(acl);
                 let star = if pattern == "prefixed" { "*" } else { "" };
                 write!(f, "{entry}: {permission} {operation} on {resource} {name}{star}")?;
                 if host == "*" { Ok(()) } else { write!(f, " from {host}") }

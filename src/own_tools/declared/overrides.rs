@@ -1,6 +1,8 @@
-//! Decides which settings of a topic the chart and `apply` take back when they leave the values. Pure.
+//! Decides which settings of a topic the Helm chart and `apply` take back when they are removed from
+//! the declaration, called "the values" as in Helm. Pure.
 //!
-//! A missing line never deletes or uncovers records: such a setting stays until the values name another.
+//! Removing a line never deletes or unmasks records: such a setting stays until the values give it
+//! another value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::Settings;
 use vltava_config::{Config, LogConfig, keys, parse_value};
 use vltava_metadata::{masks, tables};
-use vltava_protocol::collect::CollectMap;
 
 /// The settings that protect records, or say where they are.
 const LASTING: [&str; 4] =
@@ -18,7 +19,7 @@ const LASTING: [&str; 4] =
 /// The settings that a topic can get only when it exists.
 pub(crate) const LATE: [&str; 2] = [masks::SECRET, tables::UNMASKED_TAGS];
 
-/// The settings that the chart has given to one topic.
+/// The settings that the chart or `apply` has given to one topic, and what they replaced.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Overrides {
@@ -29,7 +30,7 @@ pub(crate) struct Overrides {
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 struct Given {
-    /// The topic's own value from before.
+    /// The value that the topic itself had before.
     before: Option<String>,
     /// The values that may be the chart's. There are several after an interrupted Job.
     values: BTreeSet<String>,
@@ -49,15 +50,19 @@ pub(crate) struct Change {
 
 impl Change {
     /// The topic's own settings after the change.
-    pub(crate) fn applied_to(&self, now: &Settings) -> Settings {
-        let untouched = now.clone().into_iter().filter(|(key, _)| !self.values.contains_key(key));
-        untouched
-            .chain(self.values.clone().into_iter().filter_map(|(key, value)| Some((key, value?))))
-            .collect_map()
+    pub(crate) fn applied_to(&self, current: &Settings) -> Settings {
+        let mut settings = current.clone();
+        for (key, value) in &self.values {
+            match value {
+                Some(value) => settings.insert(key.clone(), value.clone()),
+                None => settings.remove(key),
+            };
+        }
+        settings
     }
 }
 
-/// A value as brokers describe it.
+/// Normalizes the value of a topic setting to the form in which brokers describe it.
 pub(super) fn spelled(name: &str, text: &str) -> String {
     let key = keys::find(keys::TOPIC, name);
     let parsed = key.and_then(|key| parse_value(name, key.kind, key.validator, text).ok());
@@ -65,17 +70,20 @@ pub(super) fn spelled(name: &str, text: &str) -> String {
 }
 
 impl Overrides {
-    /// The record of a topic that exists, and is new in the values.
-    pub(crate) fn of_existing(now: &Settings, wanted: &Settings) -> Self {
-        let is_adopted = wanted.iter().any(|(key, text)| now.get(key) != Some(&spelled(key, text)));
+    /// Starts the record of a topic that exists with the settings `current`, and is new in the values.
+    pub(crate) fn for_existing(current: &Settings, wanted: &Settings) -> Self {
+        let is_adopted =
+            wanted.iter().any(|(key, text)| current.get(key) != Some(&spelled(key, text)));
         Self { is_adopted, ..Self::default() }
     }
 
-    /// The change for a topic whose own settings are `now`. Without `wanted` it has left the values, and stays as it is
-    /// unless it was adopted. `defaults` is the brokers' configuration, if it is known.
+    /// Works out how to get from a topic's own settings, `current`, to the `wanted` ones.
+    ///
+    /// If `wanted` is `None`, the topic has left the values, and stays as it is unless it was
+    /// adopted. `defaults` is the brokers' configuration, if it is known.
     pub(crate) fn change(
         &self,
-        now: &Settings,
+        current: &Settings,
         wanted: Option<&Settings>,
         defaults: Option<&Config>,
     ) -> Change {
@@ -83,9 +91,10 @@ impl Overrides {
         if wanted.is_none() && !self.is_adopted {
             return change;
         }
+
         for (key, text) in wanted.into_iter().flatten() {
             let value = spelled(key, text);
-            let before = now.get(key).filter(|present| **present != value).cloned();
+            let before = current.get(key).filter(|present| **present != value).cloned();
             let given = change
                 .during
                 .given
@@ -98,13 +107,17 @@ impl Overrides {
                 .insert(key.clone(), Given { values: [value].into(), ..given.clone() });
             change.values.insert(key.clone(), Some(text.clone()));
         }
-        for (key, given) in
-            self.given.iter().filter(|(key, _)| wanted.is_none_or(|all| !all.contains_key(*key)))
-        {
-            if now.get(key).is_some_and(|present| given.values.contains(present)) {
-                let with = change.applied_to(now);
+
+        // Take back each setting that has left the values, unless somebody else has changed it since,
+        // or taking it back would harm the records.
+        for (key, given) in &self.given {
+            if wanted.is_some_and(|wanted| wanted.contains_key(key)) {
+                continue;
+            }
+            if current.get(key).is_some_and(|present| given.values.contains(present)) {
+                let with = change.applied_to(current);
                 change.values.insert(key.clone(), given.before.clone());
-                if !is_harmless(key, &with, &change.applied_to(now), defaults) {
+                if !is_harmless(key, &with, &change.applied_to(current), defaults) {
                     change.values.remove(key);
                     change.kept.push(key.clone());
                     continue;
@@ -116,7 +129,9 @@ impl Overrides {
     }
 }
 
-/// Whether a topic keeps and protects its records `without` the chart's value for `key` as it does `with` it.
+/// Whether a topic keeps and protects its records as well with the settings `without` as with the
+/// settings `with`, which differ in `key`. Limits of retention count as harmful to change unless
+/// the brokers' `defaults` are known.
 pub(super) fn is_harmless(
     key: &str,
     with: &Settings,

@@ -19,6 +19,7 @@ use vltava_protocol::tenants;
 /// The most topics that one request describes.
 const REQUEST_MAX: usize = 500;
 
+/// What a cluster has, in the terms of the files.
 #[derive(Default)]
 pub(super) struct Present {
     /// All topics. Those that were asked for have their own settings.
@@ -34,130 +35,147 @@ pub(super) struct Present {
     pub(super) has_acls: bool,
 }
 
-/// The settings of topics that they do not inherit.
+/// Reads the settings that each of these topics has of its own, without inherited ones.
 pub(crate) async fn own_settings(
     cluster: &mut Cluster,
     names: &[String],
 ) -> Result<BTreeMap<String, Settings>, ClientError> {
-    let mut all = BTreeMap::new();
-    for some in names.chunks(REQUEST_MAX) {
-        for topic in cluster
-            .call(&settings::describe_request(settings::TOPIC, some, Scope::All))
-            .await?
-            .results
-        {
-            all.insert(topic.resource_name, with_source(topic.configs, ConfigSource::DynamicTopic));
+    let mut by_topic = BTreeMap::new();
+    for batch in names.chunks(REQUEST_MAX) {
+        let request = settings::describe_request(settings::TOPIC, batch, Scope::All);
+        for topic in cluster.call(&request).await?.results {
+            by_topic.insert(
+                topic.resource_name,
+                with_source(topic.configs, ConfigSource::DynamicTopic),
+            );
         }
     }
-    Ok(all)
+    Ok(by_topic)
 }
 
-pub(crate) fn with_source(all: Vec<settings::Setting>, source: ConfigSource) -> Settings {
-    let own = all.into_iter().filter(|setting| setting.config_source == source.code());
-    own.filter_map(|setting| Some((setting.name, setting.value?))).collect()
+/// Picks the settings whose values come from `source`.
+pub(crate) fn with_source(described: Vec<settings::Setting>, source: ConfigSource) -> Settings {
+    described
+        .into_iter()
+        .filter(|setting| setting.config_source == source.code())
+        .filter_map(|setting| Some((setting.name, setting.value?)))
+        .collect()
 }
 
 impl Present {
-    /// Reads the kinds of the `named` items, or else everything.
+    /// Reads the cluster's topics, and the kinds of items that occur in `named`. Reads everything if
+    /// `named` is `None`.
     pub(super) async fn read(
         cluster: &mut Cluster,
         named: Option<&BTreeSet<&Item>>,
     ) -> Result<Self, ClientError> {
         let needs = |is_of_kind: fn(&Item) -> bool| {
-            named.is_none_or(|all| all.iter().any(|it| is_of_kind(it)))
+            named.is_none_or(|items| items.iter().any(|item| is_of_kind(item)))
         };
-        let mut all = Self {
+        let mut present = Self {
             is_vltava: identity::is_vltava(&*cluster.any().await?).await?,
             ..Self::default()
         };
+
         for topic in cluster.metadata(None, false).await?.topics {
             // A partition that moves has more replicas for a while.
             let replicas = topic
                 .partitions
                 .iter()
-                .filter_map(|it| it.replica_nodes.len().try_into().ok())
+                .filter_map(|partition| partition.replica_nodes.len().try_into().ok())
                 .min();
             let partitions = topic.partitions.len().try_into().ok();
-            all.topics.extend(
-                topic.name.map(|name| (name, Topic { partitions, replicas, ..Topic::default() })),
-            );
-        }
-        let is_named =
-            |name: &&String| named.is_none_or(|all| all.contains(&Item::Topic((*name).clone())));
-        for (name, config) in
-            own_settings(cluster, &Vec::from_iter(all.topics.keys().filter(is_named).cloned()))
-                .await?
-        {
-            all.topics.entry(name).or_default().config = config;
-        }
-        match all.read_cluster(cluster).await {
-            Err(error)
-                if error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
-                    && !needs(|it| {
-                        matches!(it, Item::Limit(_) | Item::Link(_) | Item::Quota(..))
-                    }) => {}
-            read => read?,
-        }
-        if needs(|it| matches!(it, Item::Acl(_) | Item::Password(..))) {
-            let found = acls::all(cluster).await?;
-            all.has_acls = found.is_some();
-            all.items
-                .extend(found.into_iter().flatten().map(|acl| (Item::Acl(acl), String::new())));
-        }
-        if needs(|it| matches!(it, Item::Password(..))) {
-            for (user, mechanisms) in users::all(cluster).await? {
-                all.items.extend(
-                    mechanisms
-                        .iter()
-                        .map(|it| (Item::Password(user.clone(), it.name().into()), String::new())),
-                );
+            if let Some(name) = topic.name {
+                present.topics.insert(name, Topic { partitions, replicas, ..Topic::default() });
             }
         }
-        Ok(all)
+        let names: Vec<_> = present
+            .topics
+            .keys()
+            .filter(|&name| named.is_none_or(|items| items.contains(&Item::Topic(name.clone()))))
+            .cloned()
+            .collect();
+        for (name, config) in own_settings(cluster, &names).await? {
+            present.topics.entry(name).or_default().config = config;
+        }
+
+        // A user who may not describe the cluster can still manage topics and users.
+        if let Err(error) = present.read_cluster(cluster).await {
+            let is_denied = error.code() == Some(ErrorCode::ClusterAuthorizationFailed);
+            if !is_denied
+                || needs(|item| matches!(item, Item::Limit(_) | Item::Link(_) | Item::Quota(..)))
+            {
+                return Err(error);
+            }
+        }
+
+        if needs(|item| matches!(item, Item::Acl(_) | Item::Password(..))) {
+            let described = acls::all(cluster).await?;
+            present.has_acls = described.is_some();
+            present
+                .items
+                .extend(described.into_iter().flatten().map(|acl| (Item::Acl(acl), String::new())));
+        }
+        if needs(|item| matches!(item, Item::Password(..))) {
+            for (user, mechanisms) in users::all(cluster).await? {
+                for mechanism in &mechanisms {
+                    present.items.insert(
+                        Item::Password(user.clone(), mechanism.name().into()),
+                        String::new(),
+                    );
+                }
+            }
+        }
+        Ok(present)
     }
 
-    /// Reads all that needs DescribeConfigs on the cluster.
+    /// Reads what needs DescribeConfigs on the cluster: the brokers' defaults, the quotas, and on
+    /// Vltava also the rules, tenants' limits, links and mirrors.
     async fn read_cluster(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         let id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
-        let inherited =
-            keys::TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name)).map(|it| it.name);
+        let inherited = keys::TOPIC
+            .iter()
+            .flat_map(|key| keys::topic_synonyms(key.name))
+            .map(|synonym| synonym.name);
         let names =
             Vec::from_iter(inherited.chain(["num.partitions", "default.replication.factor"]));
         let defaults = settings::values(cluster, settings::BROKER, &id, &names).await?;
         self.defaults =
             Some(defaults.into_iter().filter_map(|(key, value)| Some((key, value?))).collect());
+
         for quota in quotas::describe(cluster, &Default::default()).await? {
-            let of = Settings::from_iter(
-                quota.entity.into_iter().map(|(kind, it)| (kind, it.unwrap_or(DEFAULT.into()))),
+            let entity = Settings::from_iter(
+                quota.entity.into_iter().map(|(kind, name)| (kind, name.unwrap_or(DEFAULT.into()))),
             );
-            self.items.extend(
-                quota
-                    .values
-                    .into_iter()
-                    .map(|(key, it)| (Item::Quota(of.clone(), key), it.to_string())),
-            );
+            for (key, value) in quota.values {
+                self.items.insert(Item::Quota(entity.clone(), key), value.to_string());
+            }
         }
         if !self.is_vltava {
             return Ok(());
         }
-        let of_all = settings::describe(cluster, settings::BROKER, "", Scope::All).await?;
-        for (key, value) in with_source(of_all, ConfigSource::DynamicDefaultBroker) {
+
+        let cluster_wide = settings::describe(cluster, settings::BROKER, "", Scope::All).await?;
+        for (key, value) in with_source(cluster_wide, ConfigSource::DynamicDefaultBroker) {
             if is_rule(&key) || tenants::prefix_in(&key).is_some() {
                 self.items.insert(Item::Limit(key), value.trim().to_owned());
             }
         }
+
         for link in mirrors::list(cluster).await? {
             let name = link.name.clone();
             let synced = link.filter("topic.properties");
-            let each = link
-                .settings
-                .iter()
-                .map(|(key, it)| (Item::LinkSetting(name.clone(), key.clone()), it.clone()));
-            self.items.extend(each.chain([(Item::Link(name.clone()), String::new())]));
+            for (key, value) in &link.settings {
+                self.items.insert(Item::LinkSetting(name.clone(), key.clone()), value.clone());
+            }
+            self.items.insert(Item::Link(name.clone()), String::new());
             self.links.insert(name, (link, synced));
         }
         self.mirrors.extend(
-            mirrors::stored(cluster, None).await?.into_iter().map(|it| (it.topic, it.mirror)),
+            mirrors::stored(cluster, None)
+                .await?
+                .into_iter()
+                .map(|stored| (stored.topic, stored.mirror)),
         );
         Ok(())
     }

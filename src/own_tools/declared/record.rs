@@ -1,4 +1,5 @@
-//! What earlier runs have made, in a compacted topic, which Apache Kafka can keep too.
+//! The record of what earlier runs of `apply` have created. It is kept in a compacted topic, so that
+//! it works with Apache Kafka too.
 //!
 //! Each item of each owner has its own key, so runs at the same time cannot erase each other's notes on other items.
 
@@ -22,13 +23,17 @@ use vltava_protocol::wire::records::BatchBuilder;
 const BATCH_BYTES: usize = 256 << 10;
 const UNPACKED_MAX: usize = 64 << 20;
 
-/// Items. A topic has the settings that it was given.
+/// The items of one owner. For a topic the value has the settings that it was given; for other items
+/// it is empty.
 pub(super) type Notes = BTreeMap<Item, Overrides>;
 
+/// The contents of the state topic, seen by one owner.
 pub(super) struct Record {
     place: TopicPartition,
     owner: String,
+    /// Whether the state topic exists.
     exists: bool,
+    /// The items of this owner.
     pub(super) own: Notes,
     /// The items of other owners.
     pub(super) others: BTreeSet<Item>,
@@ -47,6 +52,7 @@ impl Record {
         }
     }
 
+    /// Reads the record from `topic`. A topic that does not exist gives an empty record.
     pub(super) async fn read(
         cluster: &mut Cluster,
         topic: &str,
@@ -54,23 +60,27 @@ impl Record {
     ) -> Result<Self, Failure> {
         let place = TopicPartition::new(topic, 0);
         let stored = cluster
-            .retry(async |cluster| stored(cluster, &place).await)
+            .retry(async |cluster| read_latest_values(cluster, &place).await)
             .await
-            .map_err(|it| about(topic, it))?;
-        let own = Notes::new();
-        let others = BTreeSet::new();
+            .map_err(|error| state_topic_failure(topic, error))?;
+
         let exists = stored.is_some();
-        let mut record = Self { place, owner: owner.to_owned(), exists, own, others };
+        let mut record = Self {
+            place,
+            owner: owner.to_owned(),
+            exists,
+            own: Notes::new(),
+            others: BTreeSet::new(),
+        };
         for (key, value) in stored.into_iter().flatten() {
-            let Some(((its, item), overrides)) = serde_json::from_slice::<(String, Item)>(&key)
-                .ok()
-                .zip(serde_json::from_slice(&value).ok())
+            let key = serde_json::from_slice::<(String, Item)>(&key);
+            let (Ok((item_owner, item)), Ok(overrides)) = (key, serde_json::from_slice(&value))
             else {
                 return Err(Failure::new(format!(
                     "{topic} has records of another program, or of a later release"
                 )));
             };
-            if its == owner {
+            if item_owner == owner {
                 record.own.insert(item, overrides);
             } else {
                 record.others.insert(item);
@@ -79,28 +89,31 @@ impl Record {
         Ok(record)
     }
 
-    /// Makes `notes` the owner's whole record.
+    /// Replaces the owner's record with `notes`. Writes only the differences, and creates the topic
+    /// if it is needed for that.
     pub(super) async fn write(
         &mut self,
         cluster: &mut Cluster,
         notes: &Notes,
     ) -> Result<(), Failure> {
         let changed = notes.keys().filter(|item| self.own.get(item) != notes.get(item));
-        let changed =
-            Vec::from_iter(changed.chain(self.own.keys().filter(|item| !notes.contains_key(item))));
+        let removed = self.own.keys().filter(|item| !notes.contains_key(item));
+        let mut left = Vec::from_iter(changed.chain(removed)).into_iter().peekable();
+
         let place = &self.place;
-        let mut left = changed.into_iter().peekable();
-        if left.peek().is_some() && !std::mem::replace(&mut self.exists, true) {
+        if left.peek().is_some() && !self.exists {
+            self.exists = true;
             let replicas = cluster.node_ids().await?.len().min(3) as i16;
             let new =
                 topics::new(&place.topic, 1, replicas, [("cleanup.policy", "compact".to_owned())]);
             match cluster.call(&topics::create_request(vec![new], TIMEOUT_MS)).await {
                 Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
-                    return Err(about(&place.topic, error));
+                    return Err(state_topic_failure(&place.topic, error));
                 }
                 _ => {}
             }
         }
+
         while left.peek().is_some() {
             let mut batch = BatchBuilder::new();
             let now = Clock::System.now();
@@ -115,14 +128,14 @@ impl Record {
                 let leader = cluster.connect_to_leader(&place.topic, 0).await?;
                 produce::send(&*leader, Target::from(place), batch.clone(), TIMEOUT_MS).await
             });
-            sending.await.map_err(|error| about(&place.topic, error))?;
+            sending.await.map_err(|error| state_topic_failure(&place.topic, error))?;
         }
         self.own.clone_from(notes);
         Ok(())
     }
 }
 
-fn about(topic: &str, error: ClientError) -> Failure {
+fn state_topic_failure(topic: &str, error: ClientError) -> Failure {
     let failure = Failure::from(error);
     Failure {
         why: format!("the topic {topic}, which notes what is applied: {}", failure.why),
@@ -131,7 +144,7 @@ fn about(topic: &str, error: ClientError) -> Failure {
 }
 
 /// The last value of each key; none if the topic does not exist.
-async fn stored(
+async fn read_latest_values(
     cluster: &mut Cluster,
     place: &TopicPartition,
 ) -> Result<Option<BTreeMap<Vec<u8>, Vec<u8>>>, ClientError> {
@@ -142,7 +155,8 @@ async fn stored(
     let mut next = list_offset(cluster, place, EARLIEST, 0).await?;
     let end = list_offset(cluster, place, LATEST, 0).await?;
     let leader = cluster.connect_to_leader(&place.topic, 0).await?;
-    let mut all = BTreeMap::new();
+
+    let mut values = BTreeMap::new();
     while next < end {
         let request = fetch::request([Target::from(place).read_from(next, 4 << 20)]);
         let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
@@ -155,8 +169,8 @@ async fn stored(
             |record| {
                 let key = record.key.unwrap_or_default();
                 match record.value {
-                    Some(value) => all.insert(key.to_vec(), value.to_vec()),
-                    None => all.remove(key),
+                    Some(value) => values.insert(key.to_vec(), value.to_vec()),
+                    None => values.remove(key),
                 };
                 ControlFlow::Continue(())
             },
@@ -166,5 +180,5 @@ async fn stored(
             return Err(no_leader());
         }
     }
-    Ok(Some(all))
+    Ok(Some(values))
 }

@@ -33,10 +33,11 @@ const RETAINING: [&str; 5] = [
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
-    /// Gives an item a value, in the place of its former one if it exists.
+    /// Gives an item a new value. Has the former value, if the item exists, and the new one.
     Set(Option<String>, String),
     Remove,
     Create(Topic),
+    /// Raises a topic's number of partitions to this count.
     Grow(i32),
     /// The old and the new value of settings of a topic.
     Alter(BTreeMap<String, [Option<String>; 2]>),
@@ -45,7 +46,7 @@ pub(super) enum Action {
 pub(super) struct Step {
     pub(super) item: Item,
     pub(super) action: Action,
-    /// The options that must allow it.
+    /// The options of `apply`, without dashes, that must be given to allow the step.
     pub(super) needs: BTreeSet<&'static str>,
 }
 
@@ -56,17 +57,20 @@ pub(super) struct Plan {
     pub(super) unmet: Vec<String>,
     /// What a declared topic, user or link has beyond the files. It stays.
     pub(super) extra: Vec<String>,
-    /// The record for the time of the steps, and for after them.
+    /// The record to write before the steps, and the one to write after them.
     pub(super) during: Notes,
     pub(super) after: Notes,
 }
 
 impl Plan {
-    /// The error names a part of the files that the cluster cannot have.
+    /// Plans the steps from `present` to `wanted`. Only what `record` lists may be removed. The error
+    /// names a part of the files that the cluster cannot have.
     pub(super) fn new(wanted: &Wanted, present: &Present, record: &Record) -> Result<Self, String> {
         let mut plan = Self { during: record.own.clone(), ..Self::default() };
         plan.add_items(wanted, present)?;
         plan.remove_items(wanted, present, record)?;
+
+        // The brokers' configuration as it will be after these steps, if the user may see it.
         let limits = plan.limits(present);
         let config = present.defaults.as_ref().map(|defaults| {
             Config::combined([]).with_overlay(Overlay::new(Some(&limits), Some(defaults)))
@@ -76,18 +80,25 @@ impl Plan {
             _ => None,
         });
         let links = Vec::from_iter(links.map(|link| (link.filter("topics"), link)));
+        // Whether a link will create this topic as a mirror, so that `apply` must not.
         let is_awaited = |name: &str| {
             links.iter().any(|(filter, link)| {
-                name.strip_prefix(link.prefix().unwrap_or_default())
-                    .is_some_and(|it| link.prefix().is_some() && filter.matches(it))
+                let matches_filter = link
+                    .prefix()
+                    .and_then(|prefix| name.strip_prefix(prefix))
+                    .is_some_and(|source_name| filter.matches(source_name));
+                matches_filter
                     || wanted.items.contains_key(&Item::Mirror(link.name.clone(), name.to_owned()))
             })
         };
+
         for (name, topic) in &wanted.topics {
             let item = Item::Topic(name.clone());
             match present.topics.get(name) {
-                Some(now) => plan.change_topic(
-                    (name, topic, now),
+                Some(current) => plan.change_topic(
+                    name,
+                    topic,
+                    current,
                     present,
                     record.own.get(&item),
                     config.as_ref(),
@@ -98,8 +109,11 @@ impl Plan {
                 None => plan.create_topic(item, topic),
             }
         }
-        config.iter().try_for_each(|config| plan.check_limits(wanted, present, config, &limits))?;
-        plan.steps.sort_by(|one, other| one.item.cmp(&other.item));
+
+        if let Some(config) = &config {
+            plan.check_limits(wanted, present, config, &limits)?;
+        }
+        plan.steps.sort_by(|a, b| a.item.cmp(&b.item));
         Ok(plan)
     }
 
@@ -107,17 +121,23 @@ impl Plan {
         self.steps.push(Step { item: item.clone(), action, needs: needs.into_iter().collect() });
     }
 
+    /// Adds a step for each declared item, other than topics, that the cluster lacks or has with
+    /// another value.
     fn add_items(&mut self, wanted: &Wanted, present: &Present) -> Result<(), String> {
         let copied = BTreeSet::from_iter(
-            present.mirrors.iter().map(|(name, it)| (&it.link, it.name_at_source(name))),
+            present
+                .mirrors
+                .iter()
+                .map(|(name, mirror)| (&mirror.link, mirror.name_at_source(name))),
         );
         for (item, value) in &wanted.items {
-            let now = present.items.get(item);
+            let current = present.items.get(item);
             let mut needs = Vec::new();
             self.during.entry(item.clone()).or_default();
             self.after.entry(item.clone()).or_default();
+
             match item {
-                _ if now == Some(value) => continue,
+                _ if current == Some(value) => continue,
                 Item::Limit(_) | Item::Link(_) if !present.is_vltava => {
                     return Err(wanted.about(item, "only Vltava has rules, tenants and links"));
                 }
@@ -129,7 +149,7 @@ impl Plan {
                         wanted.about(item, "the user is new, and needs password: ${env:NAME}")
                     );
                 }
-                // A mirror that somebody has stopped stays so.
+                // This topic is or was mirrored already. A mirror that somebody has stopped stays so.
                 Item::Mirror(link, _) if copied.contains(&(link, value.as_str())) => continue,
                 Item::Mirror(_, topic) if present.topics.contains_key(topic) => {
                     self.unmet.push(format!(
@@ -141,38 +161,42 @@ impl Plan {
                 Item::LinkSetting(link, key) => needs = link_needs(present, link, key, Some(value)),
                 _ => {}
             }
-            self.push(item, Action::Set(now.cloned(), value.clone()), needs);
+            self.push(item, Action::Set(current.cloned(), value.clone()), needs);
         }
         Ok(())
     }
 
+    /// Adds a step for each item that an earlier run has created, and that no file of any owner
+    /// declares any more. Items that somebody else has created stay, and are at most remarked on.
     fn remove_items(
         &mut self,
         wanted: &Wanted,
         present: &Present,
         record: &Record,
     ) -> Result<(), String> {
-        for item in present
-            .items
-            .keys()
-            .filter(|it| !wanted.items.contains_key(it) && !record.others.contains(it))
-        {
+        for item in present.items.keys() {
+            if wanted.items.contains_key(item) || record.others.contains(item) {
+                continue;
+            }
+
+            // Whether the files still have the user, link or other entry that the item belongs to.
             let is_named = wanted.entries.contains(&item.entry());
-            let mut needs =
-                Vec::from_iter((!is_named || matches!(item, Item::Password(..))).then_some(PRUNE));
+            let is_password = matches!(item, Item::Password(..));
+            let mut needs = if !is_named || is_password { vec![PRUNE] } else { Vec::new() };
             match item {
                 _ if !record.own.contains_key(item) => {
-                    let is_told = is_named && !matches!(item, Item::Password(..));
-                    self.extra.extend(is_told.then(|| format!("{item} is not in the files")));
+                    if is_named && !is_password {
+                        self.extra.push(format!("{item} is not in the files"));
+                    }
                     continue;
                 }
                 Item::Link(link) => {
-                    let mut topics =
-                        present.mirrors.iter().filter(|(_, mirror)| mirror.link == *link);
-                    let is_busy = |name| present.running(name).is_some();
-                    if let Some((name, _)) = topics
-                        .find(|(name, it)| is_busy(name) || it.handover == Some(Handover::FenceDue))
-                    {
+                    let busy = present.mirrors.iter().find(|(name, mirror)| {
+                        mirror.link == *link
+                            && (present.running(name).is_some()
+                                || mirror.handover == Some(Handover::FenceDue))
+                    });
+                    if let Some((name, _)) = busy {
                         return Err(format!(
                             "{item} has left the files, but still mirrors {name}, or has to fence it"
                         ));
@@ -185,6 +209,7 @@ impl Plan {
             }
             self.push(item, Action::Remove, needs);
         }
+
         for item in record.own.keys().filter(|item| !wanted.items.contains_key(item)) {
             if matches!(item, Item::Mirror(_, topic) if present.running(topic).is_some()) {
                 self.extra.push(format!(
@@ -198,42 +223,49 @@ impl Plan {
 
     /// The rules and the tenants' limits after the steps.
     fn limits(&self, present: &Present) -> Settings {
-        let mut all = Settings::new();
+        let mut limits = Settings::new();
         let changes = self.steps.iter().map(|step| (&step.item, step.value()));
         for (item, value) in
             present.items.iter().map(|(item, value)| (item, Some(value))).chain(changes)
         {
             match (item, value) {
-                (Item::Limit(key), Some(value)) => all.insert(key.clone(), value.clone()),
-                (Item::Limit(key), None) => all.remove(key),
+                (Item::Limit(key), Some(value)) => limits.insert(key.clone(), value.clone()),
+                (Item::Limit(key), None) => limits.remove(key),
                 _ => None,
             };
         }
-        all
+        limits
     }
 
+    /// Adds the step that creates a topic. The settings in [`LATE`] follow in the next round.
     fn create_topic(&mut self, item: Item, topic: &Topic) {
         let given = Overrides::default().change(&Settings::new(), Some(&topic.config), None);
         let mut first = topic.clone();
         first.config.retain(|key, _| !LATE.contains(&key.as_str()));
-        self.push(&item, Action::Create(first), tables::unmasked_in(&topic.config).map(|_| UNMASK));
+        let needs = tables::unmasked_in(&topic.config).map(|_| UNMASK);
+        self.push(&item, Action::Create(first), needs);
         self.during.insert(item, given.during);
     }
 
+    /// Adds the steps that turn the existing topic `current` into the declared `topic`, and remarks on
+    /// the differences that no step can remove. `recorded` is what earlier runs have set.
     fn change_topic(
         &mut self,
-        (name, topic, now): (&str, &Topic, &Topic),
+        name: &str,
+        topic: &Topic,
+        current: &Topic,
         present: &Present,
         recorded: Option<&Overrides>,
         defaults: Option<&Config>,
     ) {
         let item = Item::Topic(name.to_owned());
-        let overrides =
-            recorded.cloned().unwrap_or_else(|| Overrides::of_existing(&now.config, &topic.config));
-        let mut change = overrides.change(&now.config, Some(&topic.config), defaults);
+        let overrides = recorded
+            .cloned()
+            .unwrap_or_else(|| Overrides::for_existing(&current.config, &topic.config));
+        let mut change = overrides.change(&current.config, Some(&topic.config), defaults);
         change.values.retain(|key, value| {
-            let differs = value.as_ref().map(|it| spelled(key, it))
-                != now.config.get(key).map(|it| spelled(key, it));
+            let differs = value.as_ref().map(|text| spelled(key, text))
+                != current.config.get(key).map(|text| spelled(key, text));
             let is_automatic = present.is_automatic(name, key);
             if differs && is_automatic && topic.config.contains_key(key) {
                 self.unmet
@@ -241,8 +273,9 @@ impl Plan {
             }
             differs && !is_automatic
         });
+
         let is_mirror = present.mirrors.contains_key(name);
-        for (key, value) in &now.config {
+        for (key, value) in &current.config {
             if change.kept.contains(key) {
                 self.extra.push(format!("{item} keeps {key}, which protects its records: give another value to change it"));
             } else if !(topic.config.contains_key(key)
@@ -253,15 +286,17 @@ impl Plan {
                 self.extra.push(format!("{item}: {key}={value} is not in the files"));
             }
         }
+
         if !change.values.is_empty() {
-            let needs = topic_needs(&now.config, &change.applied_to(&now.config), defaults);
-            let both = change
+            let needs = topic_needs(&current.config, &change.applied_to(&current.config), defaults);
+            let old_and_new = change
                 .values
                 .into_iter()
-                .map(|(key, new)| (key.clone(), [now.config.get(&key).cloned(), new]));
-            self.push(&item, Action::Alter(both.collect()), needs);
+                .map(|(key, new)| (key.clone(), [current.config.get(&key).cloned(), new]));
+            self.push(&item, Action::Alter(old_and_new.collect()), needs);
         }
-        match topic.partitions.zip(now.partitions).filter(|(wanted, count)| wanted != count) {
+
+        match topic.partitions.zip(current.partitions).filter(|(wanted, count)| wanted != count) {
             Some((wanted, count)) if wanted > count && present.running(name).is_none() => {
                 self.push(&item, Action::Grow(wanted), [])
             }
@@ -271,17 +306,19 @@ impl Plan {
             None => {}
         }
         if let Some((wanted, count)) =
-            topic.replicas.zip(now.replicas).filter(|(wanted, count)| wanted != count)
+            topic.replicas.zip(current.replicas).filter(|(wanted, count)| wanted != count)
         {
             self.unmet.push(format!(
                 "{item} has {count} replicas, not {wanted}: `reassign-partitions` changes that"
             ));
         }
+
         self.during.insert(item.clone(), change.during);
         self.after.insert(item, change.after);
     }
 
-    /// Holds the topics to the rules and limits that will be in force. A rehearsal knows only the present ones.
+    /// Checks the topics against the rules and the tenants' limits that will be in force after the
+    /// steps. A rehearsal cannot do that, since the cluster knows only the present ones.
     fn check_limits(
         &self,
         wanted: &Wanted,
@@ -289,17 +326,19 @@ impl Plan {
         config: &Config,
         limits: &Settings,
     ) -> Result<(), String> {
-        let (rules, mut after) = (TopicRules::of(config), present.topics.clone());
+        let rules = TopicRules::of(config);
         let number = |given: Option<i32>, key| {
             given.or(present.defaults.as_ref()?.get(key)?.parse().ok())?.try_into().ok()
         };
-        let sizes = |it: &Topic| {
+        let sizes = |topic: &Topic| {
             [
-                number(it.partitions, "num.partitions"),
-                number(it.replicas.map(i32::from), "default.replication.factor"),
+                number(topic.partitions, "num.partitions"),
+                number(topic.replicas.map(i32::from), "default.replication.factor"),
             ]
-            .map(|it| it.unwrap_or(1))
+            .map(|size| size.unwrap_or(1))
         };
+
+        let mut after = present.topics.clone();
         for Step { item, action, .. } in &self.steps {
             let Item::Topic(name) = item else { continue };
             let topic = after.entry(name.clone()).or_default();
@@ -316,6 +355,7 @@ impl Plan {
                 }
                 Action::Set(..) | Action::Remove => {}
             }
+
             let view = |settings, [partitions, replicas]: [usize; 2]| topic_rules::Topic {
                 name,
                 partitions,
@@ -327,20 +367,25 @@ impl Plan {
                 Some(old) => rules.newly_broken(rules, view(&old.config, sizes(old)), new),
                 None => rules.broken_by(new),
             });
-            broken.map_or(Ok(()), |rule| {
-                Err(wanted.about(item, format!("it would break the rule {rule}")))
-            })?;
+            if let Some(rule) = broken {
+                return Err(wanted.about(item, format!("it would break the rule {rule}")));
+            }
         }
+
+        // A tenant's limit on partitions is blamed on the last step that adds to them.
         for (key, limit) in limits {
             let Some(prefix) = key.strip_prefix(tenants::PARTITIONS) else { continue };
-            let sum: usize =
-                after.iter().filter(|it| it.0.starts_with(prefix)).map(|it| sizes(it.1)[0]).sum();
-            let grows = |it: &&Step| {
-                matches!(&it.item, Item::Topic(name) if name.starts_with(prefix))
-                    && matches!(it.action, Action::Create(_) | Action::Grow(_))
+            let sum: usize = after
+                .iter()
+                .filter(|(name, _)| name.starts_with(prefix))
+                .map(|(_, topic)| sizes(topic)[0])
+                .sum();
+            let grows = |step: &&Step| {
+                matches!(&step.item, Item::Topic(name) if name.starts_with(prefix))
+                    && matches!(step.action, Action::Create(_) | Action::Grow(_))
             };
             if let Some(step) = self.steps.iter().rfind(grows)
-                && limit.parse().is_ok_and(|it: usize| sum > it)
+                && limit.parse().is_ok_and(|limit: usize| sum > limit)
             {
                 return Err(wanted
                     .about(&step.item, format!("{sum} partitions would exceed {key}={limit}")));
@@ -355,43 +400,71 @@ impl Plan {
     }
 }
 
-/// The consent that a topic's way from the settings `now` to `after` needs.
-fn topic_needs(now: &Settings, after: &Settings, defaults: Option<&Config>) -> Vec<&'static str> {
-    let is = |settings: &Settings, key: &str, value: &str| {
-        settings.get(key).is_some_and(|it| it.trim().eq_ignore_ascii_case(value))
-    };
-    let loses = |key: &&str| {
-        // The brokers' defaults do not count for a limit that the topic has before and after.
-        let is_own = defaults.is_none()
-            && key.starts_with("retention.")
-            && now.contains_key(*key)
-            && after.contains_key(*key);
-        let usual = is_own.then(|| Config::combined([]));
-        now.get(*key) != after.get(*key)
-            && !is_harmless(key, now, after, defaults.or(usual.as_ref()))
-    };
-    let is_loss = RETAINING.iter().any(loses)
-        || (is(now, "remote.storage.enable", "true")
-            && !is(after, "remote.storage.enable", "true"))
-        || ["remote.log.delete.on.disable", "unclean.leader.election.enable"]
-            .iter()
-            .any(|key| is(after, key, "true") && !is(now, key, "true"));
-    let is_unmasked = !masks::lifted(now, after).is_empty()
-        || (now.contains_key(masks::SECRET) && masks::changes_pseudonyms(now, after))
-        || masks::listed(after, masks::PSEUDONYM_TAGS).iter().any(|tag| {
-            masks::listed(now, masks::MASKED_TAGS).contains(tag)
-                && !masks::listed(now, masks::PSEUDONYM_TAGS).contains(tag)
-        })
-        || tables::unmasked_in(after).any(|tag| tables::unmasked_in(now).all(|it| it != tag))
-        || (now.get(ENCRYPTION_KEY) != after.get(ENCRYPTION_KEY)
-            && after.get(ENCRYPTION_KEY).and_then(|it| master_key(it)).is_none());
-    [(is_loss, LOSS), (is_unmasked, UNMASK)]
-        .into_iter()
-        .filter_map(|(is, flag)| is.then_some(flag))
-        .collect()
+/// Returns the options that must allow a change of a topic's settings from `before` to `after`:
+/// `--allow-loss` if it may delete records, and `--allow-unmask` if it may reveal data.
+fn topic_needs(
+    before: &Settings,
+    after: &Settings,
+    defaults: Option<&Config>,
+) -> Vec<&'static str> {
+    consent_options(may_lose_records(before, after, defaults), may_reveal_data(before, after))
 }
 
-/// The consent that a new value for a setting of an existing link needs.
+fn consent_options(is_loss: bool, is_unmasked: bool) -> Vec<&'static str> {
+    let mut options = Vec::new();
+    if is_loss {
+        options.push(LOSS);
+    }
+    if is_unmasked {
+        options.push(UNMASK);
+    }
+    options
+}
+
+/// Whether a topic may lose records if its settings change from `before` to `after`.
+fn may_lose_records(before: &Settings, after: &Settings, defaults: Option<&Config>) -> bool {
+    let retains_less = RETAINING.iter().any(|&key| {
+        // The brokers' defaults do not matter for a limit that the topic sets before and after.
+        let is_own =
+            key.starts_with("retention.") && before.contains_key(key) && after.contains_key(key);
+        let stand_in = if defaults.is_none() && is_own { Some(Config::combined([])) } else { None };
+        before.get(key) != after.get(key)
+            && !is_harmless(key, before, after, defaults.or(stand_in.as_ref()))
+    });
+
+    let is_on = |settings: &Settings, key: &str| {
+        settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    };
+    let ends_tiering =
+        is_on(before, "remote.storage.enable") && !is_on(after, "remote.storage.enable");
+    let enables_loss = ["remote.log.delete.on.disable", "unclean.leader.election.enable"]
+        .iter()
+        .any(|key| is_on(after, key) && !is_on(before, key));
+    retains_less || ends_tiering || enables_loss
+}
+
+/// Whether a topic protects its data less if its settings change from `before` to `after`.
+fn may_reveal_data(before: &Settings, after: &Settings) -> bool {
+    let lifts_masks = !masks::lifted(before, after).is_empty();
+    let changes_pseudonyms =
+        before.contains_key(masks::SECRET) && masks::changes_pseudonyms(before, after);
+    let turns_mask_into_pseudonym = masks::listed(after, masks::PSEUDONYM_TAGS).iter().any(|tag| {
+        masks::listed(before, masks::MASKED_TAGS).contains(tag)
+            && !masks::listed(before, masks::PSEUDONYM_TAGS).contains(tag)
+    });
+    let unmasks_table =
+        tables::unmasked_in(after).any(|tag| tables::unmasked_in(before).all(|old| old != tag));
+    let ends_encryption = before.get(ENCRYPTION_KEY) != after.get(ENCRYPTION_KEY)
+        && after.get(ENCRYPTION_KEY).and_then(|name| master_key(name)).is_none();
+    lifts_masks
+        || changes_pseudonyms
+        || turns_mask_into_pseudonym
+        || unmasks_table
+        || ends_encryption
+}
+
+/// Returns the options that must allow setting `key` of the link `name` to `value`, or removing it.
+/// A link that does not exist yet needs none.
 fn link_needs(
     present: &Present,
     name: &str,
@@ -403,17 +476,17 @@ fn link_needs(
     after.settings.remove(key);
     after.settings.extend(value.map(|value| (key.to_owned(), value.clone())));
     let will_sync = after.filter("topic.properties");
-    let is_loss = ([FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key)
-        && after.is_on(key))
-        || (value.is_none()
-            && key.starts_with(TOPIC_CONFIG)
-            && (key.contains(".retention.") || key.contains(".remote.")))
-        || RETAINING.iter().any(|key| will_sync.matches(key) && !synced.matches(key));
+
+    let accepts_losses =
+        [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) && after.is_on(key);
+    let drops_retention_override = value.is_none()
+        && key.starts_with(TOPIC_CONFIG)
+        && (key.contains(".retention.") || key.contains(".remote."));
+    let starts_syncing_retention =
+        RETAINING.iter().any(|key| will_sync.matches(key) && !synced.matches(key));
+    let is_loss = accepts_losses || drops_retention_override || starts_syncing_retention;
     let is_unmasked = synced.matches(masks::MASKED_TAGS) && !will_sync.matches(masks::MASKED_TAGS);
-    [(is_loss, LOSS), (is_unmasked, UNMASK)]
-        .into_iter()
-        .filter_map(|(is, flag)| is.then_some(flag))
-        .collect()
+    consent_options(is_loss, is_unmasked)
 }
 
 impl Step {
@@ -439,12 +512,12 @@ impl fmt::Display for Step {
             Action::Create(_) => write!(f, "+ {item}"),
             Action::Grow(count) => write!(f, "~ {item}: {count} partitions"),
             Action::Alter(changes) => {
-                let each = changes.iter().map(|(key, both)| {
+                let lines = changes.iter().map(|(key, both)| {
                     let [old, new] =
-                        both.each_ref().map(|it| it.as_deref().unwrap_or("(inherited)"));
+                        both.each_ref().map(|value| value.as_deref().unwrap_or("(inherited)"));
                     format!("{key}: {old} -> {new}")
                 });
-                write!(f, "~ {item}: {}", Vec::from_iter(each).join("; "))
+                write!(f, "~ {item}: {}", Vec::from_iter(lines).join("; "))
             }
         }?;
         self.needs.iter().try_for_each(|flag| write!(f, " (needs --{flag})"))

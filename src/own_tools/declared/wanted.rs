@@ -19,7 +19,7 @@ const FOLDERS_DEEP_MAX: usize = 8;
 /// The kinds of names that a quota can have.
 const ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
 
-/// A mistake, with its line.
+/// The error has the line number of a mistake, and its description.
 type Checked = Result<(), (u64, String)>;
 
 /// All that the files declare.
@@ -27,7 +27,7 @@ type Checked = Result<(), (u64, String)>;
 pub(super) struct Wanted {
     pub(super) owner: String,
     pub(super) topics: BTreeMap<String, Topic>,
-    /// All but the topics.
+    /// The items other than topics.
     pub(super) items: Items,
     /// The values that a cluster never shows. A plan has only their references.
     pub(super) secrets: Items,
@@ -35,21 +35,26 @@ pub(super) struct Wanted {
     pub(super) places: BTreeMap<Item, String>,
     /// The users and other entries that the files name: see [`Item::entry`].
     pub(super) entries: BTreeSet<String>,
+    /// The file that is being read.
     path: String,
     needs_secrets: bool,
 }
 
 impl Wanted {
+    /// Reads the files and folders at `paths`. References to secrets are resolved only if
+    /// `needs_secrets` is set, so that a plan can be made without them.
     pub(super) fn read(paths: &[String], needs_secrets: bool) -> Result<Self, String> {
-        let mut wanted = Self { needs_secrets, ..Self::default() };
         let mut files = Vec::new();
-        let mut owners = BTreeSet::new();
-        paths.iter().try_for_each(|path| {
-            find(Path::new(path), 0, &mut files).map_err(|it| format!("{path}: {it}"))
-        })?;
+        for path in paths {
+            find_files(Path::new(path), 0, &mut files)
+                .map_err(|error| format!("{path}: {error}"))?;
+        }
         if files.is_empty() {
             return Err("name a file, or a folder with files that end in .yaml".to_owned());
         }
+
+        let mut wanted = Self { needs_secrets, ..Self::default() };
+        let mut owners = BTreeSet::new();
         for path in files {
             wanted.path = path.display().to_string();
             let documents = format::parse(&wanted.path, &read(&path)?)?;
@@ -63,6 +68,7 @@ impl Wanted {
                     .map_err(|(line, why)| format!("{}:{line}: {why}", wanted.path))?;
             }
         }
+
         wanted.owner = owners.pop_first().unwrap_or_else(|| "default".to_owned());
         match owners.first() {
             Some(other) => Err(format!(
@@ -89,6 +95,7 @@ impl Wanted {
         format!("{place}{item}: {why}")
     }
 
+    /// Adds an item that is declared at `line` of the current file. Only an ACL may be declared twice.
     fn add(&mut self, item: Item, line: u64, value: String) -> Checked {
         let earlier = self.places.insert(item.clone(), format!("{}:{line}", self.path));
         if let Some(earlier) = earlier
@@ -96,45 +103,53 @@ impl Wanted {
         {
             return Err((line, format!("{item} stands at {earlier} too")));
         }
+
         // An editor may have put these in the place of blanks and quotes. In an ACL nothing else would show it.
         if let Some(odd) =
-            item.to_string().chars().find(|it| "\u{a0}\u{200b}\u{feff}“”‘’".contains(*it))
+            item.to_string().chars().find(|letter| "\u{a0}\u{200b}\u{feff}“”‘’".contains(*letter))
         {
             return Err((line, format!("{item} has the character {}", odd.escape_default())));
         }
+
         self.entries.insert(item.entry());
-        self.items.extend((!matches!(item, Item::Topic(_))).then_some((item, value)));
+        if !matches!(item, Item::Topic(_)) {
+            self.items.insert(item, value);
+        }
         Ok(())
     }
 
     fn add_secret(&mut self, item: Item, line: u64, text: String) -> Checked {
-        let secret =
-            if self.needs_secrets { resolved(&text).map_err(|why| (line, why))? } else { text };
+        let secret = if self.needs_secrets {
+            resolve_references(&text).map_err(|why| (line, why))?
+        } else {
+            text
+        };
         self.secrets.insert(item.clone(), secret);
         self.add(item, line, String::new())
     }
 
     fn add_topic(&mut self, name: String, line: u64, topic: format::Topic) -> Checked {
         let format::Topic { partitions, replicas, config } = topic;
-        let config = config.0.into_iter().map(|(key, line, value)| {
-            let text =
-                text_of(&value).and_then(|text| resolved(&text)).map_err(|why| (line, why))?;
-            // The cluster judges the names: it may be of another release or vendor.
+        if partitions.is_some_and(|count| count < 1) || replicas.is_some_and(|count| count < 1) {
+            return Err((line, format!("topic {name} needs at least 1 partition and 1 replica")));
+        }
+
+        let mut settings = Settings::new();
+        for (key, line, value) in config.0 {
+            let text = setting_text(&value)
+                .and_then(|text| resolve_references(&text))
+                .map_err(|why| (line, why))?;
+            // An unknown name is left to the cluster, which may be of another release or vendor.
             if let Some(known) = keys::find(keys::TOPIC, &key) {
                 parse_value(&key, known.kind, known.validator, &text).map_err(|why| (line, why))?;
             }
-            Ok((key, text))
-        });
-        if partitions.is_some_and(|it| it < 1) || replicas.is_some_and(|it| it < 1) {
-            return Err((line, format!("topic {name} needs at least 1 partition and 1 replica")));
+            settings.insert(key, text);
         }
-        self.topics.insert(
-            name.clone(),
-            Topic { partitions, replicas, config: config.collect::<Result<_, _>>()? },
-        );
+        self.topics.insert(name.clone(), Topic { partitions, replicas, config: settings });
         self.add(Item::Topic(name), line, String::new())
     }
 
+    /// Adds everything that one YAML document declares.
     fn add_file(&mut self, file: format::File) -> Checked {
         for (name, line, topic) in file.topics.0 {
             self.add_topic(name, line, topic)?;
@@ -148,19 +163,21 @@ impl Wanted {
             }
             self.add_acls(&name, principal.acls)?;
         }
+
         for Spanned { value, referenced, .. } in file.quotas {
-            let (of, values): (Settings, Settings) =
-                value.into_iter().partition(|it| ENTITIES.contains(&&*it.0));
-            if of.is_empty() || values.is_empty() {
+            let (entity, values): (Settings, Settings) =
+                value.into_iter().partition(|(key, _)| ENTITIES.contains(&key.as_str()));
+            if entity.is_empty() || values.is_empty() {
                 return Err((
                     referenced.line(),
                     format!("a quota needs a value, and one of {}", ENTITIES.join(", ")),
                 ));
             }
-            values
-                .into_iter()
-                .try_for_each(|(key, text)| self.add_quota(&of, (key, referenced.line(), text)))?;
+            for (key, text) in values {
+                self.add_quota(&entity, key, referenced.line(), &text)?;
+            }
         }
+
         for (name, line, text) in file.rules.0 {
             let key = format!("{}{name}", topic_rules::PREFIX);
             topic_rules::validate(&key, &text, false).map_err(|why| (line, why))?;
@@ -172,22 +189,27 @@ impl Wanted {
                 .as_deref()
                 .map(disks::bytes)
                 .transpose()
-                .map_err(|it| (line, it.why))?;
+                .map_err(|failure| (line, failure.why))?;
             for (start, limit) in
                 [(tenants::DISK, disk), (tenants::PARTITIONS, tenant.partitions.map(u128::from))]
             {
-                limit.iter().try_for_each(|it| {
-                    self.add(Item::Limit(format!("{start}{prefix}")), line, it.to_string())
-                })?;
+                if let Some(limit) = limit {
+                    self.add(Item::Limit(format!("{start}{prefix}")), line, limit.to_string())?;
+                }
             }
         }
-        file.users
-            .0
-            .into_iter()
-            .try_for_each(|(name, line, user)| self.add_user(&name, line, user))?;
-        file.links.0.into_iter().try_for_each(|(name, line, link)| self.add_link(&name, line, link))
+
+        for (name, line, user) in file.users.0 {
+            self.add_user(&name, line, user)?;
+        }
+        for (name, line, link) in file.links.0 {
+            self.add_link(&name, line, link)?;
+        }
+        Ok(())
     }
 
+    /// Adds a user's SCRAM credentials, quotas and ACLs. A password must be a reference, so that
+    /// the files hold no secret.
     fn add_user(&mut self, name: &str, line: u64, mut user: format::User) -> Checked {
         if name.starts_with("User:") {
             return Err((line, format!("write the user {name} without User:")));
@@ -196,41 +218,47 @@ impl Wanted {
         {
             user.mechanisms.push(Mechanism::Sha512.name().to_owned());
         }
+
         for mechanism in user.mechanisms {
             Mechanism::from_name(&mechanism)
                 .ok_or((line, "mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512".to_owned()))?;
             let item = Item::Password(name.to_owned(), mechanism);
             match &user.password {
-                Some(it) if it.value.starts_with("${") => {
-                    self.add_secret(item, it.referenced.line(), it.value.clone())?
+                Some(password) if password.value.starts_with("${") => {
+                    self.add_secret(item, password.referenced.line(), password.value.clone())?
                 }
-                Some(it) => {
+                Some(password) => {
                     return Err((
-                        it.referenced.line(),
+                        password.referenced.line(),
                         "a password is ${env:NAME} or ${file:PATH}".to_owned(),
                     ));
                 }
                 None => self.add(item, line, String::new())?,
             }
         }
-        let of = Settings::from([("user".to_owned(), name.to_owned())]);
-        user.quotas.0.into_iter().try_for_each(|quota| self.add_quota(&of, quota))?;
+
+        let entity = Settings::from([("user".to_owned(), name.to_owned())]);
+        for (key, line, text) in user.quotas.0 {
+            self.add_quota(&entity, key, line, &text)?;
+        }
         self.add_acls(&format!("User:{name}"), user.acls)
     }
 
-    fn add_quota(&mut self, of: &Settings, (key, line, text): (String, u64, String)) -> Checked {
+    fn add_quota(&mut self, entity: &Settings, key: String, line: u64, text: &str) -> Checked {
         let value: f64 =
             text.trim().parse().map_err(|_| (line, format!("{key} must be a number")))?;
-        self.add(Item::Quota(of.clone(), key), line, value.to_string())
+        self.add(Item::Quota(entity.clone(), key), line, value.to_string())
     }
 
-    fn add_acls(&mut self, principal: &str, all: Vec<Spanned<format::Acl>>) -> Checked {
+    /// Adds an item for each operation of each of the `acls` of `principal`.
+    fn add_acls(&mut self, principal: &str, acls: Vec<Spanned<format::Acl>>) -> Checked {
         self.entries.insert(principal.to_owned());
-        for Spanned { value: acl, referenced, .. } in all {
+        for Spanned { value: acl, referenced, .. } in acls {
             let line = referenced.line();
-            let or = |given: &Option<String>, usual: &str| given.clone().unwrap_or(usual.into());
+            let or_default =
+                |given: &Option<String>, default: &str| given.clone().unwrap_or(default.into());
             let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
-            let name = or(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
+            let name = or_default(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
             if name.is_empty()
                 || acl.operations.is_empty()
                 || (is_cluster && name != "kafka-cluster")
@@ -240,12 +268,13 @@ impl Wanted {
                     "an ACL needs operations, and a name unless it is for the cluster".to_owned(),
                 ));
             }
+
             for operation in acl.operations {
-                let pattern = or(&acl.pattern, "literal");
-                let permission = or(&acl.permission, "allow");
+                let pattern = or_default(&acl.pattern, "literal");
+                let permission = or_default(&acl.permission, "allow");
                 let resource = acl.resource.clone();
                 let name = name.clone();
-                let host = or(&acl.host, "*");
+                let host = or_default(&acl.host, "*");
                 let acl = Rule { resource, name, pattern, operation, permission, host }
                     .acl(principal.to_owned());
                 self.add(Item::Acl(acl.map_err(|why| (line, why))?), line, String::new())?;
@@ -257,41 +286,49 @@ impl Wanted {
     fn add_link(&mut self, name: &str, line: u64, link: format::Link) -> Checked {
         self.add(Item::Link(name.to_owned()), line, String::new())?;
         for (key, line, value) in link.config.0 {
-            let text = text_of(&value).map_err(|why| (line, why))?;
+            let text = setting_text(&value).map_err(|why| (line, why))?;
             let item = Item::LinkSetting(name.to_owned(), key.clone());
             if is_secret(&key) {
                 self.add_secret(item, line, text)?
             } else {
-                self.add(item, line, resolved(&text).map_err(|why| (line, why))?)?
+                self.add(item, line, resolve_references(&text).map_err(|why| (line, why))?)?
             }
         }
-        let whole = self.link(name);
-        link.topics.into_iter().try_for_each(|Spanned { value, referenced, .. }| {
-            self.add(
-                Item::Mirror(name.to_owned(), whole.name_here(&value)),
-                referenced.line(),
-                value,
-            )
-        })
+
+        let declared = self.link(name);
+        for Spanned { value, referenced, .. } in link.topics {
+            let item = Item::Mirror(name.to_owned(), declared.name_here(&value));
+            self.add(item, referenced.line(), value)?;
+        }
+        Ok(())
     }
 }
 
-/// Adds a file, or the files of YAML in a folder. Editors and Kubernetes put their own under names with a dot.
-fn find(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+/// Adds to `files` the file at `path`, or all YAML files below it if it is a folder. Names that begin
+/// with a dot are skipped, because editors and Kubernetes keep their own files under such names.
+fn find_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     if !path.is_dir() {
-        let is_yaml = path
-            .extension()
-            .is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
-        files.extend((depth == 0 || is_yaml).then(|| path.to_owned()));
+        let is_yaml = path.extension().is_some_and(|extension| {
+            extension.eq_ignore_ascii_case("yaml") || extension.eq_ignore_ascii_case("yml")
+        });
+        // A file that the user has named counts whatever its extension is.
+        if depth == 0 || is_yaml {
+            files.push(path.to_owned());
+        }
         return Ok(());
     }
     if depth > FOLDERS_DEEP_MAX {
         return Err(std::io::Error::other("its folders are nested too deeply"));
     }
-    let names: BTreeSet<_> =
-        path.read_dir()?.map(|it| it.map(|it| it.file_name())).collect::<Result<_, _>>()?;
-    let mut shown = names.iter().filter(|name| !name.as_encoded_bytes().starts_with(b"."));
-    shown.try_for_each(|name| find(&path.join(name), depth + 1, files))
+
+    let names: BTreeSet<_> = path
+        .read_dir()?
+        .map(|entry| entry.map(|entry| entry.file_name()))
+        .collect::<Result<_, _>>()?;
+    for name in names.iter().filter(|name| !name.as_encoded_bytes().starts_with(b".")) {
+        find_files(&path.join(name), depth + 1, files)?;
+    }
+    Ok(())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
@@ -307,12 +344,16 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// A setting's value as Kafka takes it: a list has commas.
-fn text_of(value: &Value) -> Result<String, String> {
+fn setting_text(value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.trim_end_matches('\n').to_owned()),
-        Value::Array(all) => Ok(all.iter().map(text_of).collect::<Result<Vec<_>, _>>()?.join(",")),
+        Value::Array(elements) => {
+            Ok(elements.iter().map(setting_text).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
         // Helm prints a large number as 8.64e+07.
-        Value::Number(it) if it.is_f64() => Ok(it.as_f64().unwrap_or_default().to_string()),
+        Value::Number(number) if number.is_f64() => {
+            Ok(number.as_f64().unwrap_or_default().to_string())
+        }
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
         Value::Null | Value::Object(_) => {
             Err("a setting has one name with dots, and a value or a list".to_owned())
@@ -320,9 +361,10 @@ fn text_of(value: &Value) -> Result<String, String> {
     }
 }
 
-/// A text with the values of `${env:NAME}` and `${file:PATH}`. The error shows nothing else of it.
-fn resolved(mut text: &str) -> Result<String, String> {
-    let mut whole = String::new();
+/// Replaces each `${env:NAME}` and `${file:PATH}` in `text` with its value. An error shows only the
+/// reference, since the rest may be a secret.
+fn resolve_references(mut text: &str) -> Result<String, String> {
+    let mut result = String::new();
     while let Some((before, rest)) = text.split_once("${") {
         let (reference, after) = rest.split_once('}').ok_or("a reference lacks its }")?;
         let value = match reference.split_once(':') {
@@ -332,11 +374,11 @@ fn resolved(mut text: &str) -> Result<String, String> {
         };
         let value = value
             .as_deref()
-            .map(|it| it.trim_end_matches(['\r', '\n']))
-            .filter(|it| !it.is_empty());
-        whole += before;
-        whole += value.ok_or_else(|| format!("${{{reference}}} has no value"))?;
+            .map(|value| value.trim_end_matches(['\r', '\n']))
+            .filter(|value| !value.is_empty());
+        result += before;
+        result += value.ok_or_else(|| format!("${{{reference}}} has no value"))?;
         text = after;
     }
-    Ok(whole + text)
+    Ok(result + text)
 }

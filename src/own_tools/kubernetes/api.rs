@@ -34,7 +34,8 @@ pub(super) struct Kubernetes {
 }
 
 impl Kubernetes {
-    pub(super) fn of_pod() -> Result<Self, Failure> {
+    /// Connects with the service account of the pod in which this process runs.
+    pub(super) fn for_pod() -> Result<Self, Failure> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let api = Api::of_pod(&variables.collect_map()).map_err(Failure::new)?;
@@ -47,20 +48,20 @@ impl Kubernetes {
         self.call("GET", kind, &format!("/{name}"), None, &[NOT_FOUND]).await
     }
 
-    /// The object of this name, or null. None if the Job has no right to it, as under an earlier chart.
+    /// Returns the object of this name, or JSON null if there is none. Returns `None` if the Job has
+    /// no right to it, as under an earlier chart.
     pub(super) async fn get_if_allowed(
         &self,
         kind: Kind,
         name: &str,
     ) -> Result<Option<Value>, Failure> {
-        Ok(
-            match self.send("GET", kind, &format!("/{name}"), None, &[FORBIDDEN, NOT_FOUND]).await?
-            {
-                (FORBIDDEN, _) => None,
-                (NOT_FOUND, _) => Some(Value::Null),
-                (_, found) => Some(found),
-            },
-        )
+        let (status, object) =
+            self.send("GET", kind, &format!("/{name}"), None, &[FORBIDDEN, NOT_FOUND]).await?;
+        Ok(match status {
+            FORBIDDEN => None,
+            NOT_FOUND => Some(Value::Null),
+            _ => Some(object),
+        })
     }
 
     /// The objects with the labels of `selector`.
@@ -105,7 +106,8 @@ impl Kubernetes {
     ) -> Result<bool, Failure> {
         let rest = format!("/{}", name(object));
         let harmless = [NOT_FOUND, CONFLICT, FORBIDDEN];
-        Ok(self.send("DELETE", kind, &rest, Some(&only(object)), &harmless).await?.0 != FORBIDDEN)
+        Ok(self.send("DELETE", kind, &rest, Some(&exactly(object)), &harmless).await?.0
+            != FORBIDDEN)
     }
 
     /// As `delete`, for a pod, but only if its disruption budget allows that.
@@ -127,9 +129,12 @@ impl Kubernetes {
         harmless: &[u16],
     ) -> Result<Option<Value>, Failure> {
         let (status, answer) = self.send(method, kind, rest, body, harmless).await?;
-        Ok(Some(answer).filter(|_| !harmless.contains(&status)))
+        Ok(if harmless.contains(&status) { None } else { Some(answer) })
     }
 
+    /// Sends a request, and returns the status and the body. `rest` is what follows the kind in the
+    /// path. Retries while the API server is away or overloaded, and fails for any status that is
+    /// neither a success nor `harmless`.
     async fn send(
         &self,
         method: &'static str,
@@ -145,6 +150,7 @@ impl Kubernetes {
         let refusal = |status: u16, answer: &Value| {
             format!("{method} {path}: {status} {}", text(&answer["message"]))
         };
+
         let (status, answer) = until(AWAY_MAX, async || {
             let (status, answer) =
                 self.api.send(method, &path, body).await.map_err(Failure::new)?;
@@ -159,8 +165,8 @@ impl Kubernetes {
     }
 }
 
-/// The options that delete this object, and no later one of its name.
-pub(super) fn only(object: &Value) -> Value {
+/// Returns the options that delete exactly this object, and not a later one of the same name.
+pub(super) fn exactly(object: &Value) -> Value {
     json!({"preconditions": {"uid": object["metadata"]["uid"]}})
 }
 

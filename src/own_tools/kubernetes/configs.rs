@@ -1,6 +1,7 @@
 //! Builds the configuration of a pool as its nodes will, and so finds one that they would refuse. Pure.
 //!
-//! A Job has neither the nodes' Secrets nor their files. It refuses nothing that a value from there could put right.
+//! A Job has neither the nodes' Secrets nor their files. So it refuses nothing that a value from
+//! there could put right.
 
 use super::plan::{Plan, Pool, Settings};
 use vltava_config::container::{self, Image};
@@ -20,17 +21,21 @@ pub(super) struct Known {
 
 impl Known {
     /// The configuration of the first pool of brokers.
-    pub(super) fn of_brokers(plan: &Plan) -> Option<Self> {
-        of_pool(plan, plan.pools.iter().find(|pool| pool.identity.broker)?).ok()?
+    pub(super) fn for_brokers(plan: &Plan) -> Option<Self> {
+        pool_config(plan, plan.pools.iter().find(|pool| pool.identity.broker)?).ok()?
     }
 
     /// The configuration of the first pool of controllers.
-    pub(super) fn of_controllers(plan: &Plan) -> Option<Self> {
-        of_pool(plan, plan.pools.iter().find(|pool| pool.identity.controller)?).ok()?
+    pub(super) fn for_controllers(plan: &Plan) -> Option<Self> {
+        pool_config(plan, plan.pools.iter().find(|pool| pool.identity.controller)?).ok()?
     }
 
+    /// The value of a numeric setting, unless only the nodes know it.
     pub(super) fn number(&self, key: &str) -> Option<usize> {
-        self.config.get(key)?.parse().ok().filter(|_| self.left_out.iter().all(|name| name != key))
+        if self.left_out.iter().any(|name| name == key) {
+            return None;
+        }
+        self.config.get(key)?.parse().ok()
     }
 }
 
@@ -39,10 +44,11 @@ pub(super) fn check(plan: &Plan) -> Result<(), String> {
     for (name, text) in plan.settings.iter().filter(|(_, text)| !text.contains(REFERENCE)) {
         check_value(name, text)?;
     }
-    plan.pools.iter().try_for_each(|pool| {
-        let refusal = |why| format!("the nodes of {} would not start: {why}", pool.name);
-        of_pool(plan, pool).map(drop).map_err(refusal)
-    })
+    for pool in &plan.pools {
+        pool_config(plan, pool)
+            .map_err(|why| format!("the nodes of {} would not start: {why}", pool.name))?;
+    }
+    Ok(())
 }
 
 fn check_value(name: &str, text: &str) -> Result<(), String> {
@@ -50,22 +56,26 @@ fn check_value(name: &str, text: &str) -> Result<(), String> {
     parse_value(name, key.kind, key.validator, text).map(drop)
 }
 
-/// The configuration; none if only a node can tell whether it is valid.
-fn of_pool(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
-    let mut settings = settings_of(plan, pool)?;
+/// Builds the configuration of a pool. Fails if it is certainly invalid, and returns `None` if only a
+/// node can tell.
+fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
+    let mut settings = pod_settings(plan, pool)?;
     let mut unknown = settings.clone();
     unknown.retain(|_, text| text.contains(REFERENCE));
     let unreadable = unknown.iter().filter(|(name, text)| check_value(name, text).is_err());
     let left_out: Vec<_> = unreadable.map(|(name, _)| name.clone()).collect();
     settings.retain(|name, _| !left_out.contains(name));
+
     // The plan of an earlier chart does not say which pool has which setting.
-    let is_whole = left_out.is_empty() && (pool.properties.is_some() || plan.pools.len() == 1);
+    let is_complete = left_out.is_empty() && (pool.properties.is_some() || plan.pools.len() == 1);
     let is_about_unknown =
         |why: &str| why.contains(REFERENCE) || unknown.keys().any(|name| why.contains(name));
     match Config::from_map(settings).map_err(|error| error.to_string()) {
-        Ok(config) if is_whole => check_store(&config).map(|()| Some(Known { config, left_out })),
+        Ok(config) if is_complete => {
+            check_store(&config).map(|()| Some(Known { config, left_out }))
+        }
         Ok(config) => Ok(Some(Known { config, left_out })),
-        Err(why) if is_whole && !is_about_unknown(&why) => Err(why),
+        Err(why) if is_complete && !is_about_unknown(&why) => Err(why),
         Err(_) => Ok(None),
     }
 }
@@ -74,7 +84,7 @@ fn check_store(config: &Config) -> Result<(), String> {
     let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
     let settings = config.remote_storage_settings();
     let is_unknown =
-        settings.values().map(String::as_str).chain([class]).any(|it| it.contains(REFERENCE));
+        settings.values().map(String::as_str).chain([class]).any(|text| text.contains(REFERENCE));
     if is_unknown || !config.is_broker() || !config.remote_log_storage_system_enable() {
         return Ok(());
     }
@@ -83,13 +93,15 @@ fn check_store(config: &Config) -> Result<(), String> {
 }
 
 /// The settings of the pool's first pod, from its file and its variables.
-fn settings_of(plan: &Plan, pool: &Pool) -> Result<Settings, String> {
+fn pod_settings(plan: &Plan, pool: &Pool) -> Result<Settings, String> {
     let mut variables = pool.variables.clone();
     variables.insert("KAFKA_NODE_ID".to_owned(), pool.identity.first_id.to_string());
     variables
         .insert("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS".to_owned(), plan.controllers.clone());
     let file = pool.properties.clone().unwrap_or_else(|| earlier_file(plan, pool));
-    let read = |path: &str| path.ends_with("/server.properties").then(|| file.clone().into_bytes());
+    let read = |path: &str| {
+        if path.ends_with("/server.properties") { Some(file.clone().into_bytes()) } else { None }
+    };
     let mut settings = container::start(Image::Apache, &variables, &read, "")?.settings;
     for text in settings.values_mut() {
         for (name, value) in &variables {
@@ -108,10 +120,11 @@ pub(super) fn usual_min_in_sync(brokers: usize) -> usize {
 fn earlier_file(plan: &Plan, pool: &Pool) -> String {
     let protocol = &pool.identity.protocol;
     let brokers = plan.broker_ids().len();
-    let authorizer = plan
-        .users
-        .as_ref()
-        .map_or("", |_| "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let authorizer = if plan.users.is_some() {
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    } else {
+        ""
+    };
     format!(
         "process.roles=broker,controller\nlisteners=CLIENTS://node:9092,NODES://node:9091,CONTROLLER://node:9090\n\
          listener.security.protocol.map=CLIENTS:{protocol},NODES:{protocol},CONTROLLER:{protocol}\n\

@@ -27,6 +27,8 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
             )
         })?;
     }
+
+    // A pod that starts again on an old volume must be the node that has written it.
     let members = plan.members();
     let node = |member: &Member| (member.id, member.identity.broker, member.identity.controller);
     for (pod, new) in
@@ -43,16 +45,18 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
             },
         )?;
     }
-    let is_left = |claim: &&Value| {
+
+    // While no node exists, nothing can move off a volume, so the plan must use all that have data.
+    let is_left_behind = |claim: &&Value| {
         let pod = name(claim).strip_prefix("data-").unwrap_or_default();
         let is_needed = if record.volumes.is_empty() {
-            plan.has_labelled(claim) && plan.owns(pod, claim)
+            plan.has_release_labels(claim) && plan.owns(pod, claim)
         } else {
             record.volumes.contains_key(pod) && !record.departed.contains(pod)
         };
         found.members.is_empty() && is_needed && !members.contains_key(pod) && found.has_volume(pod)
     };
-    let left: Vec<_> = found.claims.iter().filter(is_left).map(name).collect();
+    let left: Vec<_> = found.claims.iter().filter(is_left_behind).map(name).collect();
     ensure(left.is_empty(), || {
         format!(
             "no pod would use the claims {}, and nothing can move off stopped nodes: start with the former pools, and \
@@ -62,16 +66,20 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
     })
 }
 
-/// Asks for the planned size for each claim that is smaller. No claim gets smaller. In a `trial` Kubernetes only says
-/// whether it would accept that.
-pub(super) async fn enlarge_claims(job: &Job, found: &Found, trial: bool) -> Result<(), Failure> {
+/// Requests the planned size for each claim that is smaller. No claim gets smaller. With `is_dry_run`,
+/// Kubernetes only says whether it would accept that.
+pub(super) async fn enlarge_claims(
+    job: &Job,
+    found: &Found,
+    is_dry_run: bool,
+) -> Result<(), Failure> {
     for pool in &job.plan.pools {
         let change = json!({"spec": {"resources": {"requests": {"storage": pool.size}}}});
         for claim in pool.members().filter_map(|(pod, _)| found.claim(&pod)) {
             if bytes(size(claim))? >= bytes(&pool.size)? {
                 continue;
             }
-            if trial {
+            if is_dry_run {
                 job.kubernetes
                     .patch(CLAIMS, &format!("{}?dryRun=All", name(claim)), &change)
                     .await?;
@@ -102,6 +110,7 @@ pub(super) async fn release_sets(
         if !has_stuck && bytes(size(template(set)))? == bytes(&pool.size)? {
             continue;
         }
+
         job.kubernetes.delete(SETS, &pool.name, &json!({"propagationPolicy": "Orphan"})).await?;
         until(job.timeout(), async || {
             let is_gone = job.kubernetes.get(SETS, &pool.name).await?.is_none();
@@ -126,10 +135,15 @@ pub(crate) fn bytes(quantity: &str) -> Result<u128, Failure> {
     let digits = quantity.trim_end_matches(char::is_alphabetic);
     let unit = &quantity[digits.len()..];
     let factor = |base: u128, units: [&str; 6]| {
-        units.into_iter().zip(0..).find(|(one, _)| *one == unit).map(|(_, power)| base.pow(power))
+        units
+            .into_iter()
+            .zip(0..)
+            .find(|(suffix, _)| *suffix == unit)
+            .map(|(_, power)| base.pow(power))
     };
     let binary = factor(1024, ["", "Ki", "Mi", "Gi", "Ti", "Pi"]);
     let decimal = factor(1000, ["", "k", "M", "G", "T", "P"]);
+
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let exact = || {
         let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?;

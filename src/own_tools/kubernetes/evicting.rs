@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::api::{PODS, SERVICES, name, only, text};
+use super::api::{PODS, SERVICES, exactly, name, text};
 use super::plan::{Members, set_of};
 use super::{Job, ensure, pods, until};
 use crate::command::{Failure, list};
@@ -24,14 +24,14 @@ pub(super) async fn replace_stuck(job: &Job) -> Result<(), Failure> {
 pub(super) async fn delete(job: &Job, stuck: &[Value]) -> Result<(), Failure> {
     for pod in stuck {
         say(&format!("{} does not work, and is replaced\n", name(pod)));
-        job.kubernetes.delete(PODS, name(pod), &only(pod)).await?;
+        job.kubernetes.delete(PODS, name(pod), &exactly(pod)).await?;
     }
-    job.hope(async || {
-        job.pods().await?.iter().try_for_each(|pod| {
-            ensure(stuck.iter().all(|old| only(old) != only(pod)), || {
-                format!("{} still exists", name(pod))
-            })
-        })
+    job.try_for_a_while(async || {
+        for pod in job.pods().await? {
+            let is_old = stuck.iter().any(|old| exactly(old) == exactly(&pod));
+            ensure(!is_old, || format!("{} still exists", name(&pod)))?;
+        }
+        Ok(())
     })
     .await;
     Ok(())
@@ -53,29 +53,34 @@ pub(super) async fn await_replaced(job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives an earlier upgrade some time to start or restart these nodes. A controller that starts takes its vote again.
+/// Gives an earlier upgrade some time to start or restart the controllers among `members`. Removing
+/// a vote before that would be in vain, because a controller that starts takes its vote again.
 pub(super) async fn await_steady(job: &Job, members: &Members) {
-    job.hope(async || {
+    job.try_for_a_while(async || {
         let sets = job.sets().await?;
         let pods = job.pods().await?;
         for (member, _) in members.iter().filter(|(_, member)| member.identity.controller) {
             let set = sets.iter().find(|set| name(set) == set_of(member));
-            let is_steady =
-                pods.iter().find(|pod| name(pod) == member).map_or(set.is_none(), |pod| {
-                    let rolls = set.is_some_and(|set| {
-                        set["spec"]["updateStrategy"]["type"] != "OnDelete" && !is_of(set, pod)
-                    });
-                    let has_crashed =
-                        pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(0);
-                    let starts =
-                        pod["spec"]["nodeName"].is_string() && !pods::is_ready(pod) && !has_crashed;
-                    !rolls && !starts && pod["metadata"]["deletionTimestamp"].is_null()
-                });
+            let is_steady = match pods.iter().find(|pod| name(pod) == member) {
+                Some(pod) => is_steady(set, pod),
+                // Its StatefulSet is about to create it.
+                None => set.is_none(),
+            };
             ensure(is_steady, || format!("{member} is about to start"))?;
         }
         Ok(())
     })
     .await;
+}
+
+/// Whether a pod is neither starting, nor about to be replaced by its StatefulSet `set`.
+fn is_steady(set: Option<&Value>, pod: &Value) -> bool {
+    let will_roll = set.is_some_and(|set| {
+        set["spec"]["updateStrategy"]["type"] != "OnDelete" && !has_current_template(set, pod)
+    });
+    let has_crashed = pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(0);
+    let is_starting = pod["spec"]["nodeName"].is_string() && !pods::is_ready(pod) && !has_crashed;
+    !will_roll && !is_starting && pod["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Replaces all pods that are due, in the order of `vltava roll`.
@@ -98,11 +103,12 @@ pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), 
         if nodes.is_empty() {
             return Ok(());
         }
+
         let active = watcher.await_healthy().await.map_err(Failure::new)?.active();
         let Some(next) = order::next(&nodes, active) else { return Ok(()) };
         let pod = &pods[next];
         say(&format!("{} restarts\n", name(pod)));
-        job.kubernetes.evict(name(pod), &only(pod)).await?;
+        job.kubernetes.evict(name(pod), &exactly(pod)).await?;
         until(job.timeout(), async || {
             let new = job.kubernetes.get(PODS, name(pod)).await?.unwrap_or_default();
             let is_new = new["metadata"]["uid"] != pod["metadata"]["uid"];
@@ -112,27 +118,28 @@ pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), 
     }
 }
 
-/// The pods that only the Job replaces. Those that are older than their Service advertise the address of a former one.
+/// Lists the pods that the Job must replace: outdated ones, unless their StatefulSets do that, and
+/// those that are older than their Service, because they advertise the address of a former one.
 async fn due(job: &Job) -> Result<Vec<Value>, Failure> {
     let outdated = outdated(job).await?;
     let mut due = if job.plan.evicts { outdated.clone() } else { Vec::new() };
     if job.plan.reads_services {
-        let made = |object: &Value| text(&object["metadata"]["creationTimestamp"]).to_owned();
-        for pod in job
-            .pods()
-            .await?
-            .into_iter()
-            .filter(|pod| outdated.iter().all(|it| name(it) != name(pod)))
-        {
+        let created = |object: &Value| text(&object["metadata"]["creationTimestamp"]).to_owned();
+        for pod in job.pods().await? {
+            if outdated.iter().any(|other| name(other) == name(&pod)) {
+                continue;
+            }
             let service = job.kubernetes.get(SERVICES, &format!("{}-external", name(&pod))).await?;
-            due.extend(service.is_some_and(|service| made(&service) > made(&pod)).then_some(pod));
+            if service.is_some_and(|service| created(&service) > created(&pod)) {
+                due.push(pod);
+            }
         }
     }
     Ok(due)
 }
 
 /// Whether a pod was made from the present template of a StatefulSet.
-fn is_of(set: &Value, pod: &Value) -> bool {
+fn has_current_template(set: &Value, pod: &Value) -> bool {
     set["status"]["updateRevision"] == pod["metadata"]["labels"]["controller-revision-hash"]
 }
 
@@ -148,6 +155,6 @@ async fn outdated(job: &Job) -> Result<Vec<Value>, Failure> {
     })
     .await?;
     let mut pods = job.pods().await?;
-    pods.retain(|pod| !sets.iter().any(|set| is_of(set, pod)));
+    pods.retain(|pod| !sets.iter().any(|set| has_current_template(set, pod)));
     Ok(pods)
 }

@@ -26,47 +26,51 @@ const INTERNAL: [(&str, &str); 3] = [
 
 /// The wanted numbers of replicas.
 pub(super) struct Factors {
-    /// For each topic: its number, and the range of counts that may be lowered, to the lower end.
+    /// For each topic: its wanted replication factor, and a range `(low, high)`. A partition with
+    /// more than `low` and at most `high` replicas is lowered to `low`.
     topics: BTreeMap<String, (usize, (usize, usize))>,
     /// The brokers of the plan.
     brokers: Ids,
 }
 
 impl Factors {
+    /// Works out the factor of the brokers' own topics and of each topic in the plan. Without a
+    /// stated number, a topic gets the configured default, and loses only the replicas that
+    /// `record` says the chart has added.
     pub(super) fn new(plan: &Plan, record: &Record) -> Self {
         let brokers = plan.broker_ids();
-        let usual = |topic: &str, known: &Known, prefix: &str| {
+        let default_factor = |topic: &str, known: &Known, prefix: &str| {
             let factor =
                 known.number(&format!("{prefix}.replication.factor"))?.min(brokers.len()).max(1);
             let (from, to) = record.raised.get(topic).copied().unwrap_or_default();
             Some((topic.to_owned(), (factor, (from.max(factor), to))))
         };
+
         let mut topics = BTreeMap::new();
-        if let Some(known) = Known::of_brokers(plan) {
-            let schemas = known
-                .config
-                .schema_registry_listener()
-                .map(|_| (known.config.schema_registry_topic(), "schema.registry.topic"));
-            topics.extend(
-                schemas
-                    .into_iter()
-                    .chain(INTERNAL)
-                    .filter_map(|(topic, prefix)| usual(topic, &known, prefix)),
-            );
+        if let Some(known) = Known::for_brokers(plan) {
+            if known.config.schema_registry_listener().is_some() {
+                let topic = known.config.schema_registry_topic();
+                topics.extend(default_factor(topic, &known, "schema.registry.topic"));
+            }
+            for (topic, prefix) in INTERNAL {
+                topics.extend(default_factor(topic, &known, prefix));
+            }
         }
-        let deciding = Known::of_controllers(plan);
+
+        let controllers = Known::for_controllers(plan);
         topics.extend(plan.topics.iter().filter_map(|topic| {
             match topic.replicas.map(usize::try_from) {
                 Some(Ok(factor @ 1..)) => {
                     Some((topic.name.clone(), (factor, (factor, usize::MAX))))
                 }
-                _ => usual(&topic.name, deciding.as_ref()?, "default"),
+                _ => default_factor(&topic.name, controllers.as_ref()?, "default"),
             }
         }));
         Self { topics, brokers }
     }
 
-    /// The partitions with too many replicas, without those. Replicas that are in sync go last.
+    /// Returns new replicas for the partitions that have too many. Replicas that are out of sync are
+    /// dropped first, then those on brokers that leave, then those in the most crowded rack.
     pub(super) fn lowered(&self, layout: &Layout) -> Assignment {
         let mut targets = Assignment::new();
         for (place, partition) in &layout.partitions {
@@ -84,37 +88,41 @@ impl Factors {
                 targets.insert(place.clone(), replicas.clone());
             }
         }
+
         // Without a leader nobody knows which replica has all records.
         targets.retain(|place, _| {
-            layout.partitions.get(place).is_some_and(|one| one.leader.is_some())
+            layout.partitions.get(place).is_some_and(|partition| partition.leader.is_some())
         });
         targets
     }
 
-    /// The partitions with too few replicas, with further ones.
+    /// Returns new replicas for the partitions that have too few.
     pub(super) fn raised(&self, layout: &Layout) -> Result<Assignment, Failure> {
         let factor = |topic: &str| self.topics.get(topic).map(|(factor, _)| *factor);
         factors::raised(layout, self.brokers.iter().copied(), factor).map_err(Failure::new)
     }
 }
 
-/// Adds and removes replicas.
+/// Adds and removes replicas until each topic has its wanted factor.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let factors = Factors::new(&job.plan, &job.record());
     let layout = until(job.timeout(), async || moves::final_layout(cluster).await).await?;
-    if !factors.lowered(&layout).is_empty()
-        || !factors.raised(&layout).is_ok_and(|it| it.is_empty())
-    {
+    let is_done = factors.lowered(&layout).is_empty()
+        && factors.raised(&layout).is_ok_and(|targets| targets.is_empty());
+    if !is_done {
         evicting::await_replaced(job).await?;
         let (layout, mut targets) = until(job.timeout(), async || {
             let layout = moves::idle_layout(job, cluster).await?;
             factors.raised(&layout).map(|targets| (layout, targets))
         })
         .await?;
+
         job.note(|record| {
             for (place, replicas) in &targets {
-                let from =
-                    layout.partitions.get(place).map_or(replicas.len(), |it| it.replicas.len());
+                let from = layout
+                    .partitions
+                    .get(place)
+                    .map_or(replicas.len(), |partition| partition.replicas.len());
                 let (_, to) = record.raised.entry(place.topic.clone()).or_insert((from, from));
                 *to = replicas.len().max(*to);
             }
@@ -127,25 +135,28 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
         ));
         moves::carry_out(job, cluster, &layout, &targets).await?;
     }
-    let known = Known::of_brokers(&job.plan);
+
+    let known = Known::for_brokers(&job.plan);
     let raised = job.record().raised;
     let layout = until(job.timeout(), async || Ok(look::layout(cluster).await?)).await?;
-    let most = |topic: &str| {
+    let max_replicas = |topic: &str| {
         let partitions = layout.partitions.iter().filter(|(place, _)| place.topic == topic);
         partitions.map(|(_, partition)| partition.replicas.len()).max()
     };
-    // These topics have got their own `min.insync.replicas` from the brokers' files, when they were created.
+    // The internal topics got their own `min.insync.replicas` from the brokers' files when they were
+    // created, so it must follow a raised factor.
     for (topic, prefix) in INTERNAL
         .into_iter()
-        .filter(|(topic, _)| raised.contains_key(*topic) && most(topic).is_some())
+        .filter(|(topic, _)| raised.contains_key(*topic) && max_replicas(topic).is_some())
     {
         let value = known.as_ref().and_then(|known| known.number(&format!("{prefix}.min.isr")));
         topics::alter(
             cluster,
             topic,
-            value.map(|it| (MIN_IN_SYNC.to_owned(), Some(it.to_string()))),
+            value.map(|value| (MIN_IN_SYNC.to_owned(), Some(value.to_string()))),
         )
         .await?;
     }
-    job.note(|record| record.raised.retain(|topic, (from, _)| most(topic) > Some(*from))).await
+    job.note(|record| record.raised.retain(|topic, (from, _)| max_replicas(topic) > Some(*from)))
+        .await
 }

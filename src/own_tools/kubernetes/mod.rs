@@ -86,7 +86,7 @@ impl Job {
         let bytes = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
         let plan = serde_json::from_slice(&bytes).map_err(|error| unread(error.to_string()))?;
         let command_config = parsed.value("command-config").map(str::to_owned);
-        let kubernetes = Kubernetes::of_pod()?;
+        let kubernetes = Kubernetes::for_pod()?;
         let plan = Plan { namespace: kubernetes.namespace.clone(), ..plan };
         Ok(Self {
             plan,
@@ -97,6 +97,8 @@ impl Job {
         })
     }
 
+    /// Loads the record of earlier Jobs. Under the first chart, which gives a Job no right to it,
+    /// the record is empty and is never stored.
     async fn read_record(&self) -> Result<(), Failure> {
         let stored = Record::read(&self.kubernetes, &self.plan).await?;
         ensure(stored.is_some() || !self.plan.is_current(), || {
@@ -124,21 +126,24 @@ impl Job {
 
     /// The StatefulSets of this cluster.
     async fn sets(&self) -> Result<Vec<Value>, Failure> {
-        let all = self.kubernetes.list(api::SETS, &self.plan.selector).await?.into_iter();
-        Ok(all.filter(|set| self.plan.owns(api::name(set), &set["spec"]["template"])).collect())
+        let mut sets = self.kubernetes.list(api::SETS, &self.plan.selector).await?;
+        sets.retain(|set| self.plan.owns(api::name(set), &set["spec"]["template"]));
+        Ok(sets)
     }
 
     /// The pods of this cluster's nodes.
     async fn pods(&self) -> Result<Vec<Value>, Failure> {
-        let all = self.kubernetes.list(api::PODS, &self.plan.selector).await?.into_iter();
-        Ok(all.filter(|pod| self.plan.owns(api::name(pod), pod)).collect())
+        let mut pods = self.kubernetes.list(api::PODS, &self.plan.selector).await?;
+        pods.retain(|pod| self.plan.owns(api::name(pod), pod));
+        Ok(pods)
     }
 
     fn properties(&self) -> Result<Vec<(String, String)>, Failure> {
         Ok(self.command_config.as_deref().map(tool::properties_of).transpose()?.unwrap_or_default())
     }
 
-    /// A client of the nodes at `servers`. It is made late: before an installation its files do not exist.
+    /// Creates a client of the nodes at `servers`. That is done only when one is needed, because
+    /// before an installation the files that it reads do not exist.
     fn client(&self, servers: &str) -> Result<Cluster, Failure> {
         Ok(tool::cluster(servers, &self.properties()?, "helm")?.within(REQUEST_MAX))
     }
@@ -156,13 +161,17 @@ impl Job {
         self.timeout().min(PATIENCE_MAX)
     }
 
-    /// Waits a while for something that the Job can do without.
-    async fn hope(&self, attempt: impl AsyncFnMut() -> Result<(), Failure>) {
+    /// Retries `attempt` for a while, and gives up silently. It is for things that the Job can do
+    /// without.
+    async fn try_for_a_while(&self, attempt: impl AsyncFnMut() -> Result<(), Failure>) {
         drop(until(self.patience(), attempt).await);
     }
 }
 
-/// The steps before an upgrade. They need the cluster only if nodes leave, so an upgrade can repair a broken one.
+/// The Job before an upgrade: checks that the cluster can follow the plan, and then empties the nodes
+/// that leave, grows disks and removes pods that are stuck.
+///
+/// It needs a working cluster only if nodes leave, so that an upgrade can repair a broken one.
 async fn prepare(job: &Job) -> Result<(), Failure> {
     let plan = &job.plan;
     configs::check(plan).map_err(Failure::new)?;
@@ -172,10 +181,12 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     disks::check(plan, &found, &job.record())?;
     passwords::check(job, &found.members).await?;
     objects::check_services(job).await?;
+
     let mut state = survey::state(job, &found, &leaving).await?;
     let mut running =
-        matches!(state, State::Running(_)).then(|| job.client(&plan.brokers)).transpose()?;
+        if matches!(state, State::Running(_)) { Some(job.client(&plan.brokers)?) } else { None };
     topics::check(job, running.as_mut()).await?;
+
     // Nodes that are in no cluster have nothing to hand over, but the others must be restarted without them.
     let releases = !leaving.is_empty() && !matches!(state, State::Unformed);
     ensure(releases || leaving.is_empty() || plan.is_current(), || {
@@ -189,6 +200,7 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     }
     disks::enlarge_claims(job, &found, true).await?;
 
+    // All checks have passed, and the changes begin.
     objects::end_earlier_job(job).await?;
     job.read_record().await?;
     job.note(|record| {
@@ -204,12 +216,14 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
         }
     })
     .await?;
+
     passwords::make(job).await?;
     disks::enlarge_claims(job, &found, false).await?;
     if releases {
         scaling::release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
         state = survey::state(job, &found, &leaving).await?;
     }
+
     let mut stuck = job.pods().await?;
     objects::label_pods(job, &stuck).await?;
     stuck.retain(|pod| pods::is_stuck(plan, &found.members, &state, pod));
@@ -217,7 +231,8 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     evicting::delete(job, &stuck).await
 }
 
-/// The steps after an upgrade. A user or a topic that fails holds up nothing else.
+/// The Job after an upgrade: applies users and topics, waits for the new nodes, removes the old ones,
+/// and moves replicas. A user or a topic that fails holds up nothing else.
 async fn finish(job: &Job) -> Result<(), Failure> {
     job.read_record().await?;
     let cluster = &mut job.client(&job.plan.brokers)?;
@@ -225,9 +240,12 @@ async fn finish(job: &Job) -> Result<(), Failure> {
         evicting::replace_stuck(job).await?;
     }
     until(job.timeout(), async || Ok(quorum::describe(cluster).await?)).await?;
-    // These come first: a rollback of a retention or of an ACL cannot wait for pods and moves.
+
+    // Users and topics come first: a rollback of a retention or of an ACL cannot wait for pods and
+    // moves. If they fail, they are tried again below.
     let mut users = users::apply(job, cluster).await;
     let mut topics = topics::apply(job, cluster, false).await;
+
     let nodes = Box::pin(async {
         topics::apply_default(job, cluster, false).await?;
         scaling::await_members(job, cluster).await?;
@@ -236,6 +254,7 @@ async fn finish(job: &Job) -> Result<(), Failure> {
         moves::take_over(job, cluster, &plan::Ids::new()).await?;
         evicting::replace_all(job, cluster).await?;
         scaling::note_new_brokers(job, cluster).await?;
+
         if users.is_err() {
             users = users::apply(job, cluster).await;
         }
@@ -244,16 +263,18 @@ async fn finish(job: &Job) -> Result<(), Failure> {
             evicting::await_replaced(job).await?;
             topics = topics::apply(job, cluster, true).await;
         }
-        all_of([
+
+        combine_failures([
             factors::apply(job, cluster).await,
             scaling::fill_new_brokers(job, cluster).await,
         ])?;
         topics::apply_default(job, cluster, true).await
     });
-    all_of([nodes.await, users, topics])
+    combine_failures([nodes.await, users, topics])
 }
 
-/// Repeats `attempt` until it succeeds, and prints each new reason why it does not. Returns the last one after `limit`.
+/// Repeats `attempt` until it succeeds, and prints each new reason why it does not. After `limit` it
+/// returns the last failure.
 async fn until<T>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
@@ -275,7 +296,9 @@ async fn until<T>(
 }
 
 /// Fails with the reasons of all steps that have failed.
-fn all_of(outcomes: impl IntoIterator<Item = Result<(), Failure>>) -> Result<(), Failure> {
+fn combine_failures(
+    outcomes: impl IntoIterator<Item = Result<(), Failure>>,
+) -> Result<(), Failure> {
     let reasons: Vec<_> =
         outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.why)).collect();
     ensure(reasons.is_empty(), || reasons.join("\n"))

@@ -75,8 +75,10 @@ pub(super) async fn carry_out(
     restore_throttles(job, cluster).await
 }
 
-/// Ends the work of an earlier Job. Its moves go on with the present throttle, or are cancelled if they run against the
-/// plan. The brokers that it has cordoned, and that stay after all, take replicas again.
+/// Ends the work of an earlier Job. `leaving` are the brokers that this Job is about to empty.
+///
+/// The earlier Job's moves go on with the present throttle, or are cancelled if they all run against
+/// the plan. The brokers that it has cordoned, and that stay after all, take replicas again.
 pub(super) async fn take_over(
     job: &Job,
     cluster: &mut Cluster,
@@ -86,23 +88,24 @@ pub(super) async fn take_over(
     let staying = job.plan.broker_ids();
     let emptied = &record.cordoned | leaving;
     let spared = &record.cordoned & &staying;
-    let among = |ids: &[NodeId], all: &Ids| ids.iter().any(|id| all.contains(id));
+    let any_among = |ids: &[NodeId], set: &Ids| ids.iter().any(|id| set.contains(id));
+
     let mut ongoing =
         until(job.timeout(), async || Ok(reassignments::ongoing(cluster).await?)).await?;
-    let is_own = ongoing.iter().any(|(place, moving)| {
+    let has_own_moves = ongoing.iter().any(|(place, moving)| {
         let fills =
-            among(&moving.adding, &record.filling) || record.raised.contains_key(&place.topic);
-        among(&moving.removing, &emptied) || (fills && record.throttles.is_some())
+            any_among(&moving.adding, &record.filling) || record.raised.contains_key(&place.topic);
+        any_among(&moving.removing, &emptied) || (fills && record.throttles.is_some())
     });
-    if is_own {
+    if has_own_moves {
         job.note(|record| {
-            record.throttles = record.throttles.take().or(Some(Throttles::default()))
+            record.throttles.get_or_insert_default();
         })
         .await?;
-        if ongoing
-            .values()
-            .all(|moving| among(&moving.removing, &spared) || among(&moving.adding, leaving))
-        {
+        let are_against_plan = ongoing.values().all(|moving| {
+            any_among(&moving.removing, &spared) || any_among(&moving.adding, leaving)
+        });
+        if are_against_plan {
             let (count, kept) = moving::cancel(cluster).await?;
             say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
             ongoing.retain(|place, _| kept.contains(place));
@@ -114,28 +117,40 @@ pub(super) async fn take_over(
         // A Job of an earlier release has kept no record of its throttle.
         save_throttles(job, cluster).await?;
     }
+
     uncordon(job, &spared).await?;
     restore_throttles(job, cluster).await
 }
 
-/// Records the throttles that people have set for good.
+/// Records the throttles that people have set permanently, so that they can be restored after the
+/// moves. Does nothing if some are recorded already.
 async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     if job.record().throttles.is_some() {
         return Ok(());
     }
+
     let saved = until(job.timeout(), async || {
         let mut saved = Throttles::default();
-        for some in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
-            saved.topics.extend(settings::of_topics(cluster, some, &LISTS).await?);
+        for batch in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
+            saved.topics.extend(settings::of_topics(cluster, batch, &LISTS).await?);
         }
         // A list of single replicas is left from a move that has ended.
-        saved.topics.values_mut().for_each(|lists| lists.retain(|_, list| list == "*"));
+        for lists in saved.topics.values_mut() {
+            lists.retain(|_, list| list == "*");
+        }
         saved.topics.retain(|_, lists| !lists.is_empty());
-        let own =
-            job.plan.throttle.filter(|_| saved.topics.is_empty()).map(|rate| rate.to_string());
+
+        // Unless a topic is throttled permanently, a rate that equals the plan's is left from a Job.
+        let job_rate = if saved.topics.is_empty() {
+            job.plan.throttle.map(|rate| rate.to_string())
+        } else {
+            None
+        };
         for id in cluster.node_ids().await? {
-            let mut rates = topics::of_broker(cluster, &id.to_string()).await?;
-            rates.retain(|key, rate| RATES.contains(&key.as_str()) && own.as_ref() != Some(&*rate));
+            let mut rates = topics::dynamic_settings(cluster, &id.to_string()).await?;
+            rates.retain(|key, rate| {
+                RATES.contains(&key.as_str()) && job_rate.as_ref() != Some(&*rate)
+            });
             saved.brokers.insert(id.to_string(), rates);
         }
         Ok(saved)
@@ -144,10 +159,11 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
     job.note(|record| record.throttles = Some(saved)).await
 }
 
+/// Replaces the throttles of the moves with those that [`save_throttles`] has recorded.
 async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let Some(saved) = job.record().throttles else { return Ok(()) };
     let layout = idle_layout(job, cluster).await?;
-    until(job.timeout(), async || moving::clear_all_limits(cluster).await).await?;
+    until(job.timeout(), async || moving::clear_all_throttles(cluster).await).await?;
     for id in layout.brokers.keys() {
         set_for_broker(job, *id, &RATES, saved.brokers.get(&id.to_string())).await?;
     }
@@ -156,13 +172,15 @@ async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failu
         topics::alter(cluster, &topic, lists.into_iter().map(|(key, list)| (key, Some(list))))
             .await?;
     }
+
     // A broker learns of this a moment after the controller, and its old rates must not be saved as a person's.
     until(job.timeout(), async || {
         for id in cluster.node_ids().await?.iter().map(ToString::to_string) {
-            let now = topics::of_broker(cluster, &id).await?;
+            let current = topics::dynamic_settings(cluster, &id).await?;
             let saved = saved.brokers.get(&id);
-            let is_back =
-                RATES.iter().all(|key| now.get(*key) == saved.and_then(|rates| rates.get(*key)));
+            let is_back = RATES
+                .iter()
+                .all(|key| current.get(*key) == saved.and_then(|rates| rates.get(*key)));
             ensure(is_back, || format!("broker {id} still has the throttle"))?;
         }
         Ok(())
@@ -204,7 +222,7 @@ async fn set_for_broker(
     let change = settings::change(
         settings::BROKER,
         id,
-        keys.iter().map(|key| (*key, values.and_then(|it| it.get(*key)))),
+        keys.iter().map(|key| (*key, values.and_then(|settings| settings.get(*key)))),
     );
     until(job.timeout(), async || {
         unless_unknown(settings::alter(controllers, change.clone()).await)

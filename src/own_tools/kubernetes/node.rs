@@ -20,25 +20,27 @@ const RACK: &str = "KAFKA_BROKER_RACK";
 /// How long a cloud may take to give a load balancer its address.
 const ADDRESS_MAX: Duration = Duration::from_secs(900);
 
-/// Returns only if the node cannot start.
+/// Works out the node's id, advertised listeners and rack, and replaces this process with
+/// `vltava container`. Returns only if the node cannot start.
 pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     let pod = parsed.value("pod").unwrap_or_default();
     let first = command::id(parsed.value("first-id").unwrap_or("0"))?;
     let id = plan::index(pod)
         .and_then(|index| first.checked_add(index))
         .ok_or_else(|| Failure::misread("--pod needs a name that ends with an index"))?;
+
     let pattern = std::env::var(ADVERTISED).unwrap_or_default();
     let mut advertised = pattern.replace("{pod}", pod).replace("{id}", &id.to_string());
     if advertised.contains("{address}") || advertised.contains("{port}") {
-        let kubernetes = Kubernetes::of_pod()?;
+        let kubernetes = Kubernetes::for_pod()?;
         let service = format!("{pod}-external");
         let node_address = parsed.value("node-address").unwrap_or_default();
         let read = async || {
-            let found = kubernetes.get(SERVICES, &service).await?.unwrap_or_default();
-            Ok::<_, Failure>(with_service(&advertised, &found, node_address))
+            let object = kubernetes.get(SERVICES, &service).await?.unwrap_or_default();
+            Ok::<_, Failure>(with_service(&advertised, &object, node_address))
         };
         let missing = || Failure::new(format!("Service {service} has no address"));
-        advertised = match (read().await, former("advertised.listeners")) {
+        advertised = match (read().await, former_setting("advertised.listeners")) {
             (Ok(Some(listeners)), _) | (_, Some(listeners)) => listeners,
             // A missing right fails here, without the long wait.
             (Err(failure), None) => return Err(failure),
@@ -47,18 +49,23 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
             }
         };
     }
+
     let mut node = Command::new(std::env::current_exe().unwrap_or_else(|_| "vltava".into()));
     node.args(["container", "--like", "apache"]);
     node.env("KAFKA_NODE_ID", id.to_string()).env(ADVERTISED, advertised);
-    match rack(parsed).await.or_else(|failure| former("broker.rack").map(Some).ok_or(failure))? {
+    match rack(parsed)
+        .await
+        .or_else(|failure| former_setting("broker.rack").map(Some).ok_or(failure))?
+    {
         Some(rack) => node.env(RACK, rack),
         None => node.env_remove(RACK),
     };
     Err(Failure::new(format!("the node cannot be started: {}", node.exec())))
 }
 
-/// A setting of this pod's former container. A later revision may have removed its source, or the right to read that.
-fn former(key: &str) -> Option<String> {
+/// Reads a setting of this pod's former container, as a fallback: a later revision may have removed
+/// the object that it came from, or the right to read that.
+fn former_setting(key: &str) -> Option<String> {
     let settings = parse_properties(&std::fs::read(Image::Apache.written_file()).ok()?).ok()?;
     settings.into_iter().find_map(|(name, value)| (name == key).then_some(value))
 }
@@ -68,8 +75,8 @@ async fn rack(parsed: &Parsed) -> Result<Option<String>, Failure> {
     let Some((node, label)) = parsed.value("node").zip(parsed.value("rack-label")) else {
         return Ok(std::env::var(RACK).ok().filter(|rack| !rack.is_empty()));
     };
-    let found = Kubernetes::of_pod()?.get(NODES, node).await?.unwrap_or_default();
-    let rack = found["metadata"]["labels"][label].as_str().map(str::to_owned);
+    let object = Kubernetes::for_pod()?.get(NODES, node).await?.unwrap_or_default();
+    let rack = object["metadata"]["labels"][label].as_str().map(str::to_owned);
     rack.map(Some).ok_or_else(|| Failure::new(format!("Node {node} has no label {label}")))
 }
 
@@ -82,12 +89,16 @@ pub(super) fn with_service(pattern: &str, service: &Value, node_address: &str) -
     if !filled.contains("{address}") {
         return Some(filled);
     }
-    let entries = items(&service["status"]["loadBalancer"]["ingress"]);
-    let mut hosts = entries.flat_map(|entry| [text(&entry["hostname"]), text(&entry["ip"])]);
+
     let host = if is_node_port {
-        Some(node_address).filter(|host| !host.is_empty())?
+        node_address
     } else {
-        hosts.find(|host| !host.is_empty())?
+        items(&service["status"]["loadBalancer"]["ingress"])
+            .flat_map(|entry| [text(&entry["hostname"]), text(&entry["ip"])])
+            .find(|host| !host.is_empty())?
     };
+    if host.is_empty() {
+        return None;
+    }
     Some(filled.replace("{address}", &host_port(host, port)))
 }

@@ -12,7 +12,8 @@ use vltava_tools::say;
 /// The label with the chart's `name`, which tells the clusters of one release apart.
 const CLUSTER: &str = "vltava/cluster";
 
-/// Fails if Kubernetes would refuse the change of a Service, when Helm has changed other objects already.
+/// Fails if Kubernetes would refuse the change of a Service. Otherwise the upgrade would fail halfway,
+/// after Helm has changed other objects.
 pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
     if job.plan.external.is_empty() {
         return Ok(());
@@ -28,9 +29,10 @@ pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
                     wanted.node_port
                 )
             })?;
-            let is_other =
+
+            let changes_class =
                 !wanted.class.is_empty() && text(&spec["loadBalancerClass"]) != wanted.class;
-            ensure(planned != holder || spec["type"] != "LoadBalancer" || !is_other, || {
+            ensure(planned != holder || spec["type"] != "LoadBalancer" || !changes_class, || {
                 format!(
                     "the loadBalancerClass of {holder} cannot change: upgrade without external.enabled first"
                 )
@@ -70,6 +72,7 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
     if !job.plan.is_current() {
         return Ok(());
     }
+
     let members = job.plan.members();
     let mut sets = job.sets().await?;
     let mut pods = job.pods().await?;
@@ -84,31 +87,33 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
         scaling::check_release(job, cluster, &leaving).await?;
         scaling::release(job, cluster, &leaving).await?;
     }
+
     let labels = job.plan.labels.iter().map(|(key, value)| format!("{key}={value},"));
     let selector = format!("{}{CLUSTER}={}", labels.collect::<String>(), job.plan.name);
-    let mut all = vec![(SETS, sets), (PODS, pods)];
+    let mut leftovers = vec![(SETS, sets), (PODS, pods)];
     for (kind, wanted) in [(SERVICES, &job.plan.services), (BUDGETS, &job.plan.budgets)] {
-        let mut found = job.kubernetes.list(kind, &selector).await?;
-        found.retain(|object| is_from_template(object) && !wanted.contains(name(object)));
-        all.push((kind, found));
+        let mut objects = job.kubernetes.list(kind, &selector).await?;
+        objects.retain(|object| is_from_template(object) && !wanted.contains(name(object)));
+        leftovers.push((kind, objects));
     }
-    let mut left = Vec::new();
-    for (kind, objects) in all {
+
+    let mut forbidden = Vec::new();
+    for (kind, objects) in leftovers {
         for object in objects {
             let named = format!("{}/{}", kind.1, name(&object));
             if job.kubernetes.delete_if_allowed(kind, &object).await? {
                 say(&format!("{named} is left from an earlier revision, and is deleted\n"))
             } else {
-                left.push(named)
+                forbidden.push(named)
             }
         }
     }
-    ensure(left.is_empty(), || {
+    ensure(forbidden.is_empty(), || {
         format!(
             "a failed revision has left objects whose names the Job's Role lacks. Their nodes have handed everything \
              over. Run this, and upgrade again: {} delete {}",
             job.plan.kubectl(),
-            left.join(" ")
+            forbidden.join(" ")
         )
     })
 }

@@ -15,6 +15,7 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
     let Some(pod) = existing.keys().next() else { return Ok(()) };
     let kubectl = job.plan.kubectl();
     let in_use = job.record().passwords;
+
     for name in &job.plan.passwords {
         if job.kubernetes.get(SECRETS, name).await?.is_some() {
             continue;
@@ -33,21 +34,22 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
             )
         })?;
     }
+
     // A chart that depends on this one may make the other Secrets in this very upgrade.
     if !job.plan.chart.is_empty() {
         return Ok(());
     }
     for (name, key) in &job.plan.secrets {
-        let found = job.kubernetes.get(SECRETS, name).await?.unwrap_or_default();
-        ensure(found["data"][key].is_string(), || {
+        let secret = job.kubernetes.get(SECRETS, name).await?.unwrap_or_default();
+        ensure(secret["data"][key].is_string(), || {
             format!("there is no Secret {name} with the key {key}")
         })?;
     }
     for user in
         job.plan.users.iter().flatten().filter(|user| !job.plan.passwords.contains(&user.secret))
     {
-        if let Some(found) = job.kubernetes.get_if_allowed(SECRETS, &user.secret).await? {
-            password_in(&found, user)?;
+        if let Some(secret) = job.kubernetes.get_if_allowed(SECRETS, &user.secret).await? {
+            password_in(&secret, user)?;
         }
     }
     Ok(())
@@ -56,16 +58,17 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
 /// Makes each Secret of the plan that does not exist, with a random password.
 pub(super) async fn make(job: &Job) -> Result<(), Failure> {
     for name in &job.plan.passwords {
-        let metadata = record::lasting(&job.plan, name);
-        if let Some(found) = job.kubernetes.get(SECRETS, name).await? {
+        let metadata = record::lasting_metadata(&job.plan, name);
+        if let Some(secret) = job.kubernetes.get(SECRETS, name).await? {
             // Earlier releases have made it without the annotations.
             let is_bare =
-                job.plan.has_labelled(&found) && found["metadata"]["annotations"].is_null();
+                job.plan.has_release_labels(&secret) && secret["metadata"]["annotations"].is_null();
             if is_bare && job.plan.is_current() {
                 job.kubernetes.patch(SECRETS, name, &json!({"metadata": metadata})).await?;
             }
             continue;
         }
+
         let mut random = [0_u8; 16];
         getrandom::fill(&mut random).map_err(|error| Failure::new(error.to_string()))?;
         let password = format!("{:032x}", u128::from_be_bytes(random));
@@ -76,12 +79,13 @@ pub(super) async fn make(job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn of(job: &Job, user: &User) -> Result<String, Failure> {
+/// Reads the password of `user` from its Secret.
+pub(super) async fn read(job: &Job, user: &User) -> Result<String, Failure> {
     password_in(&job.kubernetes.get(SECRETS, &user.secret).await?.unwrap_or_default(), user)
 }
 
-fn password_in(found: &Value, User { name, secret, key, .. }: &User) -> Result<String, Failure> {
-    let bytes = STANDARD.decode(text(&found["data"][key])).unwrap_or_default();
+fn password_in(object: &Value, User { name, secret, key, .. }: &User) -> Result<String, Failure> {
+    let bytes = STANDARD.decode(text(&object["data"][key])).unwrap_or_default();
     let password = String::from_utf8(bytes).unwrap_or_default();
     // A Secret that was made from a file often ends with a line end.
     let password = password.trim_end_matches(['\r', '\n']);

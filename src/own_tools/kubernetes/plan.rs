@@ -166,7 +166,7 @@ impl Plan {
     }
 
     /// Whether an object has the labels of the release.
-    pub(super) fn has_labelled(&self, object: &Value) -> bool {
+    pub(super) fn has_release_labels(&self, object: &Value) -> bool {
         self.labels.iter().all(|(key, value)| object["metadata"]["labels"][key] == *value)
     }
 
@@ -196,11 +196,11 @@ impl Plan {
 }
 
 pub(super) fn brokers(members: &Members) -> Ids {
-    members.values().filter(|one| one.identity.broker).map(|one| one.id).collect()
+    members.values().filter(|member| member.identity.broker).map(|member| member.id).collect()
 }
 
 pub(super) fn controllers(members: &Members) -> Ids {
-    members.values().filter(|one| one.identity.controller).map(|one| one.id).collect()
+    members.values().filter(|member| member.identity.controller).map(|member| member.id).collect()
 }
 
 /// The name of a pod's StatefulSet.

@@ -13,7 +13,8 @@ use crate::command::Failure;
 /// The annotation of a pod that has the [`Identity`] of its pool.
 const IDENTITY: &str = "vltava/identity";
 
-/// The nodes that exist. A StatefulSet may lack a pod for a moment, and pods may outlive their StatefulSet.
+/// Lists the nodes that exist, from both `sets` and `pods`: a StatefulSet may lack a pod for a moment,
+/// and pods may outlive their StatefulSet.
 pub(super) fn members(sets: &[Value], pods: &[Value]) -> Result<Members, Failure> {
     let identity = |object: &Value, pod: &Value| {
         let annotation = text(&pod["metadata"]["annotations"][IDENTITY]);
@@ -21,6 +22,7 @@ pub(super) fn members(sets: &[Value], pods: &[Value]) -> Result<Members, Failure
             Failure::new(format!("{}: the annotation {IDENTITY} is wrong: {error}", name(object)))
         })
     };
+
     let mut members = Members::new();
     for set in sets {
         let replicas = set["spec"]["replicas"].as_i64().and_then(|count| count.try_into().ok());
@@ -54,6 +56,7 @@ pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String
                 how_to_stop(plan, existing)
             ));
         }
+
         let id = member.id;
         match (wanted.get(pod), wanted.iter().find(|(_, other)| other.id == id)) {
             (Some(same), _) if same == member => {}
@@ -68,10 +71,14 @@ pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String
                     "{other} would get the id {id}, which {pod} has: give its pool another firstId"
                 ));
             }
-            (None, None) => drop(leaving.insert(pod.clone(), member.clone())),
+            (None, None) => {
+                leaving.insert(pod.clone(), member.clone());
+            }
         }
     }
-    let controllers = |all: &Members| all.values().filter(|one| one.identity.controller).count();
+
+    let controllers =
+        |members: &Members| members.values().filter(|member| member.identity.controller).count();
     if controllers(existing) > 0 && controllers(existing) == controllers(&leaving) {
         return Err("all controllers would leave, and the metadata with them: add the new ones first, and remove the \
                     old ones in a second upgrade"
@@ -90,13 +97,14 @@ pub(super) fn how_to_stop(plan: &Plan, existing: &Members) -> String {
     )
 }
 
-/// Fails if the nodes of this chart have another name than planned. Takes the objects of the whole release.
+/// Fails if the nodes of this chart have another name than planned. `sets` and `pods` are those of
+/// the whole release, which may have other clusters too.
 pub(super) fn check_name(plan: &Plan, sets: &[Value], pods: &[Value]) -> Result<(), Failure> {
     let templates = sets.iter().map(|set| (name(set), &set["spec"]["template"]));
     let (own, others): (Vec<_>, Vec<_>) = templates
         .chain(pods.iter().map(|pod| (name(pod), pod)))
         .partition(|(name, pod)| plan.owns(name, pod));
-    others.into_iter().try_for_each(|(other, pod)| {
+    for (other, pod) in others {
         // The pods of an earlier chart do not say which dependency has made them.
         let chart = pod["metadata"]["annotations"]["vltava/chart"].as_str();
         ensure(!own.is_empty() || chart.is_some_and(|chart| chart != plan.chart), || {
@@ -104,8 +112,9 @@ pub(super) fn check_name(plan: &Plan, sets: &[Value], pods: &[Value]) -> Result<
                 "name cannot change: {other} would be removed, and {} would be an empty cluster",
                 plan.name
             )
-        })
-    })
+        })?;
+    }
+    Ok(())
 }
 
 pub(super) fn is_ready(pod: &Value) -> bool {
@@ -123,8 +132,8 @@ pub(super) fn runs(pod: &Value) -> bool {
         })
 }
 
-/// Whether a pod is of no use as it is, and the upgrade has something else for it. Nothing else would replace it: both
-/// a rolling update and Helm's `--wait` need the pods to get ready.
+/// Whether a pod is of no use as it is, and the upgrade has a new template for it. The Job must delete
+/// such a pod, because both a rolling update and Helm's `--wait` would wait for it to get ready.
 pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Value) -> bool {
     let pool =
         plan.pools.iter().find(|pool| pool.members().any(|(planned, _)| planned == name(pod)));
@@ -133,6 +142,7 @@ pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Val
     else {
         return false;
     };
+
     let is_outdated = pod["metadata"]["annotations"]["vltava/template"] != *template;
     let is_useless = match state {
         // Such a node waits for the controllers that it has read at its start.

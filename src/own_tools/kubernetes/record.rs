@@ -58,10 +58,10 @@ impl Record {
         kubernetes: &Kubernetes,
         plan: &Plan,
     ) -> Result<Option<Self>, Failure> {
-        let Some(found) = kubernetes.get_if_allowed(CONFIG_MAPS, &name(plan)).await? else {
+        let Some(config_map) = kubernetes.get_if_allowed(CONFIG_MAPS, &name(plan)).await? else {
             return Ok(None);
         };
-        let text = |key: &str| found["data"][key].as_str().unwrap_or("{}");
+        let text = |key: &str| config_map["data"][key].as_str().unwrap_or("{}");
         let parse = || -> Result<Self, serde_json::Error> {
             Ok(Self {
                 users: serde_json::from_str(text(USERS))?,
@@ -75,14 +75,14 @@ impl Record {
 
     pub(super) async fn write(&self, kubernetes: &Kubernetes, plan: &Plan) -> Result<(), Failure> {
         let data = json!({USERS: json!(self.users).to_string(), STATE: json!(self).to_string()});
-        let object = json!({"metadata": lasting(plan, &name(plan)), "data": data});
+        let object = json!({"metadata": lasting_metadata(plan, &name(plan)), "data": data});
         kubernetes.create(CONFIG_MAPS, &object).await?;
         kubernetes.patch(CONFIG_MAPS, api::name(&object), &object).await
     }
 }
 
 /// The metadata of an object that a Job makes. No template has it, so Argo CD would prune it.
-pub(super) fn lasting(plan: &Plan, name: &str) -> Value {
+pub(super) fn lasting_metadata(plan: &Plan, name: &str) -> Value {
     json!({"name": name, "labels": plan.labels, "annotations": {
         "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
         "argocd.argoproj.io/compare-options": "IgnoreExtraneous",

@@ -10,7 +10,7 @@ use crate::brokers::{look, moving};
 use crate::command::{Failure, counted, list};
 use vltava_client::admin::{TIMEOUT_MS, quorum};
 use vltava_client::{ClientError, Cluster};
-use vltava_planner::layout::Layout;
+use vltava_planner::layout::{Assignment, Layout};
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
@@ -27,7 +27,8 @@ const ROUNDS_MAX: usize = 3;
 /// The time without a fetch after which an observer is taken to have stopped.
 const SILENT_MS: i64 = 2_000;
 
-/// Fails if it is clear that these nodes cannot leave. Changes nothing.
+/// Fails if it is clear that the `leaving` nodes cannot hand over their replicas and votes. Changes
+/// nothing.
 pub(super) async fn check_release(
     job: &Job,
     cluster: &mut Cluster,
@@ -36,27 +37,26 @@ pub(super) async fn check_release(
     let record = job.record();
     let staying = controllers(&job.plan.members());
     let factors = Factors::new(&job.plan, &record);
+    // Returns whether the nodes can leave, and whether all nodes are up.
     let judge = async |cluster: &mut Cluster| {
         let mut layout = moves::final_layout(cluster).await?;
         layout.cordoned = &layout.cordoned - &record.cordoned;
         // An earlier Job may have taken the votes of those that stay.
-        for observer in quorum::describe(cluster)
-            .await?
-            .observers
-            .iter()
-            .filter(|it| staying.contains(&it.replica_id))
-        {
-            layout.voters.entry(observer.replica_id).or_insert(true);
+        for observer in quorum::describe(cluster).await?.observers {
+            if staying.contains(&observer.replica_id) {
+                layout.voters.entry(observer.replica_id).or_insert(true);
+            }
         }
-        let is_whole =
-            layout.brokers.values().all(|it| it.serves) && layout.voters.values().all(|it| *it);
+        let are_all_up = layout.brokers.values().all(|broker| broker.serves)
+            && layout.voters.values().all(|follows| *follows);
         let lowered = factors.lowered(&layout);
         let layout = moves::moved(layout, lowered);
         let verdict = moves_off(job, &layout, &brokers(leaving))
             .and(check_voters(&layout, &controllers(leaving)));
-        Ok::<_, Failure>((verdict, is_whole))
+        Ok::<_, Failure>((verdict, are_all_up))
     };
-    let (verdict, is_whole) = until(job.timeout(), async || {
+
+    let (verdict, are_all_up) = until(job.timeout(), async || {
         judge(cluster).await.map_err(|Failure { why, .. }| {
             Failure::new(format!(
                 "nodes can leave only a cluster that works: repair it with the present replicas first. {}. ({why})",
@@ -65,14 +65,15 @@ pub(super) async fn check_release(
         })
     })
     .await?;
-    if verdict.is_ok() || is_whole {
+    if verdict.is_ok() || are_all_up {
         return verdict;
     }
     // The node that is missing may only be restarting.
     until(job.patience(), async || judge(cluster).await?.0).await
 }
 
-/// Takes replicas and votes away from the nodes that leave.
+/// Takes replicas and votes away from the nodes that leave. If that fails, the brokers that it has
+/// cordoned are uncordoned again.
 pub(super) async fn release(
     job: &Job,
     cluster: &mut Cluster,
@@ -82,23 +83,28 @@ pub(super) async fn release(
     let voters = controllers(leaving);
     moves::take_over(job, cluster, &brokers).await?;
     evicting::await_steady(job, leaving).await;
+
     let layout = idle_layout(job, cluster).await?;
-    let is_open = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
-    let open: Ids = brokers.iter().copied().filter(is_open).collect();
+    let takes_replicas = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
+    let to_cordon: Ids = brokers.iter().copied().filter(takes_replicas).collect();
     let outcome = async {
-        moves::cordon(job, cluster, &open).await?;
+        moves::cordon(job, cluster, &to_cordon).await?;
         topics::apply_default(job, cluster, false).await?;
-        let mut lowered = Factors::new(&job.plan, &job.record()).lowered(&layout);
-        lowered.retain(|_, _| !brokers.is_empty());
+        let lowered = if brokers.is_empty() {
+            Assignment::new()
+        } else {
+            Factors::new(&job.plan, &job.record()).lowered(&layout)
+        };
         moves::carry_out(job, cluster, &layout, &lowered).await?;
-        empty(job, cluster, &brokers).await?;
-        job.hope(async || return_votes(job, cluster).await).await;
+        empty_brokers(job, cluster, &brokers).await?;
+        job.try_for_a_while(async || return_votes(job, cluster).await).await;
         remove_voters(job, cluster, &voters).await
     }
     .await;
+
     if outcome.is_err() {
         // If this fails too, the next Job finds them in the record.
-        drop(moves::uncordon(job, &open).await);
+        drop(moves::uncordon(job, &to_cordon).await);
     }
     outcome
 }
@@ -125,12 +131,13 @@ fn moves_off(job: &Job, layout: &Layout, brokers: &Ids) -> Result<Plan, Failure>
 }
 
 /// Moves all replicas off brokers, and makes sure that they have none.
-async fn empty(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Failure> {
+async fn empty_brokers(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Failure> {
     for _ in 0..ROUNDS_MAX {
         let layout = idle_layout(job, cluster).await?;
         if brokers.iter().all(|id| layout.hosted(*id).next().is_none()) {
             return Ok(());
         }
+
         let (layout, targets) = match moves_off(job, &layout, brokers) {
             Ok(moves) => (layout, moves.targets),
             // A rolling update may just be restarting the only broker that can take a replica.
@@ -170,7 +177,8 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
         loop {
             let layout = look::layout(cluster).await?;
             let quorum = quorum::describe(cluster).await?;
-            let voters = quorum.current_voters.iter().filter(|it| leaving.contains(&it.replica_id));
+            let voters =
+                quorum.current_voters.iter().filter(|voter| leaving.contains(&voter.replica_id));
             let order = |id: NodeId| (layout.voters.get(&id).copied(), id == quorum.leader_id);
             let Some(voter) = voters.min_by_key(|voter| order(voter.replica_id)) else {
                 return Ok(());
@@ -189,19 +197,24 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
     .await
 }
 
-/// Makes voters of the planned controllers that only observe. One that has lost its vote does not ask for it again.
+/// Makes voters of the planned controllers that run, but only observe. A controller that has lost its
+/// vote does not ask for it again.
 async fn return_votes(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let quorum = quorum::describe(cluster).await?;
     let now_ms =
         quorum.current_voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(0);
     let voters: Ids = quorum.current_voters.iter().map(|voter| voter.replica_id).collect();
     let missing = &controllers(&job.plan.members()) - &voters;
-    for observer in quorum.observers.iter().filter(|it| missing.contains(&it.replica_id)) {
+    for observer in
+        quorum.observers.iter().filter(|observer| missing.contains(&observer.replica_id))
+    {
         let nodes = job.controllers()?.describe(true, false).await?.brokers;
         let node = nodes.into_iter().find(|node| node.broker_id == observer.replica_id);
-        let Some(node) = node.filter(|_| now_ms - observer.last_fetch_timestamp < SILENT_MS) else {
+        let Some(node) = node else { continue };
+        if now_ms - observer.last_fetch_timestamp >= SILENT_MS {
             continue;
-        };
+        }
+
         let name = "CONTROLLER".to_owned();
         let port = node.port.try_into().unwrap_or_default();
         let request = AddRaftVoterRequest {
@@ -252,11 +265,13 @@ pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Res
         Ok((departed(job, cluster, false).await?, voters))
     })
     .await?;
+
     // A broker may have been removed without the Job before the upgrade.
     if !brokers.is_empty() {
         moves::take_over(job, cluster, &brokers).await?;
-        empty(job, cluster, &brokers).await?;
+        empty_brokers(job, cluster, &brokers).await?;
     }
+
     for broker_id in brokers {
         // The setting would outlive the registration, and keep replicas away from the next broker with this id.
         moves::uncordon(job, &[broker_id].into()).await?;
@@ -271,6 +286,7 @@ pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Res
             .await?;
         say(&format!("controller {controller_id} is unregistered\n"));
     }
+
     job.note(|record| {
         record.departed =
             record.volumes.keys().filter(|pod| !members.contains_key(*pod)).cloned().collect()
@@ -285,7 +301,8 @@ async fn departed(job: &Job, cluster: &mut Cluster, controllers: bool) -> Result
     Ok(dropped.map(|node| node.broker_id).collect())
 }
 
-/// Accepts the answers that an attempt gets after an earlier one has succeeded, and that of an old `metadata.version`.
+/// Ignores the errors that say that a node is not registered, which a retry gets after an earlier
+/// attempt has succeeded, and the error of a `metadata.version` that is too old.
 pub(super) fn unless_unknown(outcome: Result<(), ClientError>) -> Result<(), Failure> {
     use ErrorCode::{BrokerIdNotRegistered, ControllerIdNotRegistered, UnsupportedVersion};
     match outcome.as_ref().err().and_then(ClientError::code) {
@@ -313,16 +330,16 @@ pub(super) async fn note_new_brokers(job: &Job, cluster: &mut Cluster) -> Result
 
 /// Gives the recorded brokers their share, unless a person has cordoned them.
 pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
-    let new = job.record().filling;
-    if new.is_empty() {
+    let filling = job.record().filling;
+    if filling.is_empty() {
         return Ok(());
     }
     let mut plan = async || {
         let layout = idle_layout(job, cluster).await?;
-        new.iter().try_for_each(|id| {
+        filling.iter().try_for_each(|id| {
             ensure(layout.serves(*id), || format!("broker {id} does not serve"))
         })?;
-        let goal = Goal { onto: &new - &layout.cordoned, ..Goal::default() };
+        let goal = Goal { onto: &filling - &layout.cordoned, ..Goal::default() };
         let moves = if goal.onto.is_empty() {
             Plan::default()
         } else {
@@ -330,10 +347,12 @@ pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result
         };
         Ok((layout, moves.targets))
     };
+
+    // Plan once to see whether anything must move, and again after the pods are replaced.
     if !until(job.timeout(), &mut plan).await?.1.is_empty() {
         evicting::await_replaced(job).await?;
         let (layout, targets) = until(job.timeout(), plan).await?;
-        say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&new)));
+        say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&filling)));
         moves::carry_out(job, cluster, &layout, &targets).await?;
         moving::elect(cluster, &targets.into_keys().collect()).await?;
     }

@@ -60,29 +60,34 @@ impl Found {
     }
 }
 
-/// Asks the nodes for their state. Fails if they would shut new pods out.
+/// Asks the controllers whether they have ever formed a cluster, and if so reads its layout. Fails if
+/// the running nodes refuse this Job's login or certificate, since they would refuse new pods too.
 pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result<State, Failure> {
-    let Some(pool) = connections(job).ok().filter(|_| !found.members.is_empty()) else {
+    let Ok(pool) = connections(job) else { return Ok(State::Unknown) };
+    if found.members.is_empty() {
         return Ok(State::Unknown);
-    };
-    let others = leaving
+    }
+
+    let leaving_controllers = leaving
         .iter()
         .filter(|(_, member)| member.identity.controller)
         .map(|(pod, _)| format!("{pod}{}:9090", job.plan.domain));
-    let mut empty = Ids::new();
+    let mut unformed = Ids::new();
     let mut refusal = None;
-    for address in job.plan.controllers.split(',').map(str::to_owned).chain(others) {
+    for address in job.plan.controllers.split(',').map(str::to_owned).chain(leaving_controllers) {
         match timeout(ANSWER_MAX, membership::ask(&pool, &address, ListenerKind::Controller)).await
         {
             Ok(Ok(answer)) => match answer.report.stage {
-                Stage::Empty(node) => drop(empty.insert(node.node_id)),
+                Stage::Empty(node) => {
+                    unformed.insert(node.node_id);
+                }
                 _ => return running(job).await,
             },
             Ok(Err(error @ (ClientError::Login(_) | ClientError::Tls(_)))) => refusal = Some(error),
             _ => {}
         }
     }
-    ensure(refusal.is_none() || !empty.is_empty(), || {
+    ensure(refusal.is_none() || !unformed.is_empty(), || {
         format!(
             "new pods could not reach the nodes that run: {}. The password in the Secret {}-nodes must stay, and \
              ca.crt must also have the authority of their certificates. Otherwise {}",
@@ -91,14 +96,17 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
             pods::how_to_stop(&job.plan, &found.members)
         )
     })?;
+
+    // A controller that has not answered, but has a volume, may have been in a cluster.
     let controllers: Vec<_> =
         found.members.iter().filter(|(_, member)| member.identity.controller).collect();
     let may_have_run = controllers
         .iter()
-        .any(|(pod, member)| !empty.contains(&member.id) && found.has_volume(pod));
+        .any(|(pod, member)| !unformed.contains(&member.id) && found.has_volume(pod));
     if may_have_run || controllers.is_empty() {
         return Ok(State::Unknown);
     }
+
     // A broker that answers is in a cluster, whose controllers have lost their volumes.
     let answer = job.client(&job.plan.brokers)?.within(ANSWER_MAX / 2).any().await;
     Ok(if answer.is_ok() { State::Unknown } else { State::Unformed })

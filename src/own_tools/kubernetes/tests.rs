@@ -11,7 +11,8 @@ use vltava_config::Config;
 use vltava_planner::layout::Layout;
 
 fn pool(name: &str, first_id: i32, replicas: i32) -> Pool {
-    let (broker, controller) = (name != "controller", name != "broker");
+    let broker = name != "controller";
+    let controller = name != "broker";
     let identity = Identity { first_id, broker, controller, protocol: "PLAINTEXT".to_owned() };
     Pool {
         name: format!("t-{name}"),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::Known;
 use super::plan::{Settings, Topic};
-use super::{Job, all_of, ensure};
+use super::{Job, combine_failures, ensure};
 use crate::command::Failure;
 use crate::declared::overrides::{Change, LATE, Overrides};
 use crate::declared::present::{own_settings, with_source};
@@ -31,20 +31,26 @@ struct Present {
     /// The own settings of the topics that are in the plan or in the record.
     own: BTreeMap<String, Settings>,
     /// The dynamic settings of all brokers.
-    of_cluster: Settings,
+    cluster_wide: Settings,
 }
 
 impl Present {
     async fn read(job: &Job, cluster: &mut Cluster) -> Result<Self, ClientError> {
-        let mut present = Self { of_cluster: of_broker(cluster, "").await?, ..Self::default() };
+        let mut present =
+            Self { cluster_wide: dynamic_settings(cluster, "").await?, ..Self::default() };
         for topic in cluster.metadata(None, false).await?.topics {
             // A partition that moves has more replicas for a while.
-            let replicas =
-                topic.partitions.iter().map(|one| one.replica_nodes.len()).min().unwrap_or(0);
+            let replicas = topic
+                .partitions
+                .iter()
+                .map(|partition| partition.replica_nodes.len())
+                .min()
+                .unwrap_or(0);
             present
                 .sizes
                 .insert(topic.name.unwrap_or_default(), (topic.partitions.len(), replicas));
         }
+
         let named: BTreeSet<_> = job
             .plan
             .topics
@@ -61,48 +67,43 @@ impl Present {
     fn config(&self, job: &Job, known: Option<&Known>, needed: &str) -> Option<Config> {
         let known =
             known.filter(|known| !known.left_out.iter().any(|key| key.starts_with(needed)))?;
-        let mut of_cluster = self.of_cluster.clone();
-        of_cluster.extend(
-            next_min_in_sync(job, &self.of_cluster)
-                .map(|it| (MIN_IN_SYNC.to_owned(), it.to_string())),
-        );
-        Some(known.config.with_overlay(Overlay::new(Some(&of_cluster), None)))
+        let mut cluster_wide = self.cluster_wide.clone();
+        if let Some(min_in_sync) = next_min_in_sync(job, &self.cluster_wide) {
+            cluster_wide.insert(MIN_IN_SYNC.to_owned(), min_in_sync.to_string());
+        }
+        Some(known.config.with_overlay(Overlay::new(Some(&cluster_wide), None)))
     }
 
     /// The change of each topic that is in the plan, or is in the record and still exists.
     fn changes(&self, job: &Job) -> BTreeMap<String, Change> {
-        let defaults = self.config(job, Known::of_brokers(&job.plan).as_ref(), "log.");
+        let defaults = self.config(job, Known::for_brokers(&job.plan).as_ref(), "log.");
         let recorded = job.record().topics;
         let none = Settings::new();
         let wanted: BTreeMap<_, _> =
             job.plan.topics.iter().map(|topic| (&topic.name, &topic.config)).collect_map();
-        let change = |name: &String| {
-            let now = self.own.get(name);
+
+        let names: BTreeSet<_> = self.own.keys().chain(wanted.keys().copied()).collect();
+        let mut changes = BTreeMap::new();
+        for name in names {
+            let current = self.own.get(name);
             let wanted = wanted.get(name).copied();
-            let first = |now| Overrides::of_existing(now, wanted.unwrap_or(&none));
-            let overrides =
-                now.map(|now| recorded.get(name).cloned().unwrap_or_else(|| first(now)));
-            (
-                name.clone(),
-                overrides.unwrap_or_default().change(
-                    now.unwrap_or(&none),
-                    wanted,
-                    defaults.as_ref(),
-                ),
-            )
-        };
-        self.own
-            .keys()
-            .chain(wanted.keys().copied())
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .map(change)
-            .collect_map()
+            let overrides = match (current, recorded.get(name)) {
+                (None, _) => Overrides::default(),
+                (Some(_), Some(recorded)) => recorded.clone(),
+                (Some(current), None) => Overrides::for_existing(current, wanted.unwrap_or(&none)),
+            };
+            let change = overrides.change(current.unwrap_or(&none), wanted, defaults.as_ref());
+            changes.insert(name.clone(), change);
+        }
+        changes
     }
 }
 
 /// The dynamic settings of one broker, or without an id those of all.
-pub(super) async fn of_broker(cluster: &mut Cluster, id: &str) -> Result<Settings, ClientError> {
+pub(super) async fn dynamic_settings(
+    cluster: &mut Cluster,
+    id: &str,
+) -> Result<Settings, ClientError> {
     let source = if id.is_empty() {
         ConfigSource::DynamicDefaultBroker
     } else {
@@ -111,33 +112,39 @@ pub(super) async fn of_broker(cluster: &mut Cluster, id: &str) -> Result<Setting
     Ok(with_source(settings::describe(cluster, settings::BROKER, id, Scope::All).await?, source))
 }
 
-/// Fails if the cluster would refuse a topic of the plan. A cluster that is not given is taken to have no topics.
+/// Fails if the cluster would refuse a topic of the plan: for its settings, its name, or a rule for
+/// topics. Without a `cluster`, there are taken to be no topics yet, and rules are not checked.
 pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<(), Failure> {
-    let present = match cluster.filter(|_| !job.plan.topics.is_empty()) {
-        Some(cluster) => {
+    let present = match cluster {
+        Some(cluster) if !job.plan.topics.is_empty() => {
             Some(cluster.retry(async |cluster| Present::read(job, cluster).await).await?)
         }
-        None => None,
+        _ => None,
     };
     let is_seen = present.is_some();
     let present = present.unwrap_or_default();
-    let config = present.config(job, Known::of_brokers(&job.plan).as_ref(), "");
-    let deciding = Known::of_controllers(&job.plan);
-    // A topic that is older than a rule need not meet it.
-    let rules = present
-        .config(job, deciding.as_ref(), "")
-        .filter(|_| is_seen)
-        .and_then(|it| TopicRules::of(&it));
+
+    let config = present.config(job, Known::for_brokers(&job.plan).as_ref(), "");
+    let controllers = Known::for_controllers(&job.plan);
+    // A topic that is older than a rule need not meet it, so rules can be checked only if the
+    // existing topics are known.
+    let rules = if is_seen {
+        present.config(job, controllers.as_ref(), "").and_then(|config| TopicRules::of(&config))
+    } else {
+        None
+    };
     let number = |given: Option<i32>, key| {
         given
-            .and_then(|it| usize::try_from(it).ok())
-            .or_else(|| deciding.as_ref()?.number(key))
+            .and_then(|count| usize::try_from(count).ok())
+            .or_else(|| controllers.as_ref()?.number(key))
             .unwrap_or(1)
     };
+
     let changes = present.changes(job);
     let none = Settings::new();
     let mut names: BTreeMap<_, _> =
         present.sizes.keys().map(|name| (name.replace('.', "_"), name.clone())).collect_map();
+
     let mut check = |Topic { name, partitions, replicas, config: given }: &Topic| {
         validate_topic_values(given)?;
         if let Some(other) =
@@ -145,61 +152,73 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
         {
             return Err(format!("its name differs from {other} only in dots and underscores"));
         }
+
         let (Some(config), Some(change)) = (&config, changes.get(name)) else { return Ok(()) };
-        let now = present.own.get(name);
-        let settings = &change.applied_to(now.unwrap_or(&none));
-        dynamic::validate_topic_change(config, now.unwrap_or(settings), settings)
-            .map_err(|it| it.text().to_string())?;
+        let current = present.own.get(name);
+        let settings = &change.applied_to(current.unwrap_or(&none));
+        dynamic::validate_topic_change(config, current.unwrap_or(settings), settings)
+            .map_err(|error| error.text().to_string())?;
+
         let new = topic_rules::Topic {
             name,
             partitions: number(*partitions, "num.partitions"),
             replicas: number(replicas.map(i32::from), "default.replication.factor"),
             settings,
         };
-        let broken = rules.as_ref().and_then(|rules| match now.zip(present.sizes.get(name)) {
+        let broken = rules.as_ref().and_then(|rules| match current.zip(present.sizes.get(name)) {
             Some((settings, &(count, factor))) => {
                 let old =
                     topic_rules::Topic { name, partitions: count, replicas: factor, settings };
-                let partitions = partitions.map_or(count, |_| new.partitions.max(count));
-                let replicas = replicas.map_or(new.replicas.max(factor), |_| new.replicas);
+                let partitions =
+                    if partitions.is_some() { new.partitions.max(count) } else { count };
+                let replicas =
+                    if replicas.is_some() { new.replicas } else { new.replicas.max(factor) };
                 rules.newly_broken(rules, old, topic_rules::Topic { partitions, replicas, ..new })
             }
             None => rules.broken_by(new),
         });
         broken.map_or(Ok(()), |rule| Err(format!("it would break {rule}")))
     };
-    all_of(job.plan.topics.iter().map(|topic| check(topic).map_err(|why| about(&topic.name, why))))
+
+    combine_failures(
+        job.plan
+            .topics
+            .iter()
+            .map(|topic| check(topic).map_err(|why| topic_failure(&topic.name, why))),
+    )
 }
 
-fn about(topic: &str, why: impl std::fmt::Display) -> Failure {
+fn topic_failure(topic: &str, why: impl std::fmt::Display) -> Failure {
     Failure::new(format!("topic {topic}: {why}"))
 }
 
 /// The `min.insync.replicas` in the nodes' files.
 pub(super) fn planned_min_in_sync(job: &Job) -> Option<usize> {
     let given = || job.plan.settings.iter().find(|(name, _)| name == MIN_IN_SYNC)?.1.parse().ok();
-    given().or_else(|| Known::of_controllers(&job.plan)?.number(MIN_IN_SYNC))
+    given().or_else(|| Known::for_controllers(&job.plan)?.number(MIN_IN_SYNC))
 }
 
 /// The `min.insync.replicas` for the cluster; none if a person has set it, and the values do not.
-fn next_min_in_sync(job: &Job, of_cluster: &Settings) -> Option<usize> {
-    let now = of_cluster.get(MIN_IN_SYNC).and_then(|text| text.parse().ok());
-    let is_own = now.is_some_and(|now| job.record().min_in_sync.contains(&now));
+fn next_min_in_sync(job: &Job, cluster_wide: &Settings) -> Option<usize> {
+    let current = cluster_wide.get(MIN_IN_SYNC).and_then(|text| text.parse().ok());
+    let is_charts = current.is_some_and(|current| job.record().min_in_sync.contains(&current));
     let is_given = job.plan.settings.iter().any(|(name, _)| name == MIN_IN_SYNC);
-    planned_min_in_sync(job).filter(|planned| is_own || is_given || now == Some(*planned))
+    planned_min_in_sync(job).filter(|planned| is_charts || is_given || current == Some(*planned))
 }
 
-/// Sets the cluster's `min.insync.replicas`. The controller copies it into the metadata at the first start, and from
-/// then on the nodes' files have no effect on it. Only after the moves it `may_rise`: a partition that is getting its
-/// second replica would refuse records.
+/// Sets the cluster's `min.insync.replicas`. The controller copies it into the metadata at the first
+/// start, and from then on the nodes' files have no effect on it.
+///
+/// `may_rise` must be set only after the moves, because a partition that is still getting its second
+/// replica would refuse records.
 pub(super) async fn apply_default(
     job: &Job,
     cluster: &mut Cluster,
     may_rise: bool,
 ) -> Result<(), Failure> {
-    let of_cluster = cluster.retry(async |cluster| of_broker(cluster, "").await).await?;
-    let next = next_min_in_sync(job, &of_cluster);
-    if !may_rise && next > of_cluster.get(MIN_IN_SYNC).and_then(|text| text.parse().ok()) {
+    let cluster_wide = cluster.retry(async |cluster| dynamic_settings(cluster, "").await).await?;
+    let next = next_min_in_sync(job, &cluster_wide);
+    if !may_rise && next > cluster_wide.get(MIN_IN_SYNC).and_then(|text| text.parse().ok()) {
         return Ok(());
     }
     if let Some(value) = next {
@@ -211,8 +230,8 @@ pub(super) async fn apply_default(
     job.note(|record| record.min_in_sync.retain(|value| !may_rise || Some(*value) == next)).await
 }
 
-/// Applies all topics that it can. The error names each of the others. Unless it `may_place` replicas, it changes only
-/// settings.
+/// Applies all topics that it can, and fails with the names of the others. Unless `may_place` is set,
+/// it changes only settings, and creates no topics or partitions.
 pub(super) async fn apply(
     job: &Job,
     cluster: &mut Cluster,
@@ -221,8 +240,9 @@ pub(super) async fn apply(
     let present = cluster.retry(async |cluster| Present::read(job, cluster).await).await?;
     let changes = present.changes(job);
     let mut recorded: BTreeMap<_, _> =
-        changes.iter().map(|(name, it)| (name.clone(), it.during.clone())).collect_map();
+        changes.iter().map(|(name, change)| (name.clone(), change.during.clone())).collect_map();
     job.note(|record| record.topics.clone_from(&recorded)).await?;
+
     let mut outcomes = Vec::new();
     for (name, change) in changes.into_iter().filter(|(name, _)| present.sizes.contains_key(name)) {
         for key in &change.kept {
@@ -231,21 +251,27 @@ pub(super) async fn apply(
             ));
         }
         match alter(cluster, &name, change.values).await {
-            Ok(()) => drop(recorded.insert(name, change.after)),
-            Err(error) => outcomes.push(Err(about(&name, error))),
+            Ok(()) => {
+                recorded.insert(name, change.after);
+            }
+            Err(error) => outcomes.push(Err(topic_failure(&name, error))),
         }
     }
+
     for topic in &job.plan.topics {
         let count = present
             .sizes
             .get(&topic.name)
             .map(|(count, _)| i32::try_from(*count).unwrap_or(i32::MAX));
         outcomes.push(
-            place(cluster, topic, count, may_place).await.map_err(|it| about(&topic.name, it.why)),
+            place(cluster, topic, count, may_place)
+                .await
+                .map_err(|failure| topic_failure(&topic.name, failure.why)),
         );
     }
+
     job.note(|record| record.topics = recorded).await?;
-    all_of(outcomes)
+    combine_failures(outcomes)
 }
 
 /// Sets settings of a topic, and deletes those without a value.
@@ -261,7 +287,8 @@ pub(super) async fn alter(
     cluster.retry(async |cluster| settings::alter(cluster, change.clone()).await).await
 }
 
-/// Creates a topic, or adds to the `count` of its partitions.
+/// Creates a topic, or adds partitions to it. `count` is its present number of partitions, if it
+/// exists.
 async fn place(
     cluster: &mut Cluster,
     topic: &Topic,
@@ -276,6 +303,7 @@ async fn place(
         }
         return Ok(());
     }
+
     ensure(may_place, || "it lacks partitions".to_owned())?;
     let (late, first): (Settings, Settings) =
         config.clone().into_iter().partition(|(key, _)| LATE.contains(&&**key));
@@ -284,17 +312,26 @@ async fn place(
     match cluster.retry(async |cluster| cluster.call(&request).await).await {
         Ok(_) => {
             say(&format!("topic {name} is created\n"));
-            let given = config.clone().into_iter().filter(|_| !late.is_empty());
-            return Ok(alter(cluster, name, given.map(|(key, value)| (key, Some(value)))).await?);
+            if !late.is_empty() {
+                alter(
+                    cluster,
+                    name,
+                    config.clone().into_iter().map(|(key, value)| (key, Some(value))),
+                )
+                .await?;
+            }
+            return Ok(());
         }
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
         Err(error) => return Err(error.into()),
     }
+
     // A client may have created it a moment ago.
     alter(cluster, name, config.clone().into_iter().map(|(key, value)| (key, Some(value)))).await?;
-    let found = cluster.retry(async |cluster| topics::find(cluster, name).await).await?.partitions;
-    if let Some(wanted) =
-        partitions.filter(|wanted| usize::try_from(*wanted).is_ok_and(|it| it > found.len()))
+    let existing =
+        cluster.retry(async |cluster| topics::find(cluster, name).await).await?.partitions;
+    if let Some(wanted) = partitions
+        .filter(|wanted| usize::try_from(*wanted).is_ok_and(|wanted| wanted > existing.len()))
     {
         topics::add_partitions(cluster, [(name.clone(), None)], wanted, TIMEOUT_MS).await?;
         say(&format!("topic {name} has {wanted} partitions now\n"));

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::plan::User;
 use super::record::Users;
-use super::{Job, all_of, passwords};
+use super::{Job, combine_failures, passwords};
 use crate::command::Failure;
 use crate::declared::ITERATIONS;
 use vltava_client::Cluster;
@@ -18,24 +18,29 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_tools::say;
 
-/// Brings credentials and ACLs in line with the plan.
+/// Brings credentials and ACLs in line with the plan: adds the new ACLs, deletes the users and ACLs
+/// that have left the plan, and sets each password.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
     let Some(users) = &job.plan.users else { return Ok(()) };
     let with_rules = |user: &User| (user.name.clone(), user.acls.iter().cloned().collect());
     let wanted: Users = users.iter().map(with_rules).collect_map();
     let applied = job.record().users;
-    // Recorded first, so that the next run knows of all that this one may have made before it failed.
-    let mut both = applied.clone();
+
+    // Record the old and the new ACLs first, so that the next run knows of everything that this one
+    // may have made before it failed.
+    let mut old_and_new = applied.clone();
     for (user, rules) in &wanted {
-        both.entry(user.clone()).or_default().extend(rules.iter().cloned());
+        old_and_new.entry(user.clone()).or_default().extend(rules.iter().cloned());
     }
-    job.note(|record| record.users = both).await?;
-    let new = acls_of(&wanted)?;
-    if !new.is_empty() {
-        let request = acls::create_request(new.iter().cloned());
+    job.note(|record| record.users = old_and_new).await?;
+
+    let wanted_acls = acls_of(&wanted)?;
+    if !wanted_acls.is_empty() {
+        let request = acls::create_request(wanted_acls.iter().cloned());
         cluster.retry(async |cluster| cluster.call(&request).await).await?;
     }
+
     for name in applied.keys().filter(|name| !wanted.contains_key(*name)) {
         let deleted = [Mechanism::Sha512];
         match cluster.retry(async |cluster| users::alter(cluster, name, &deleted, &[]).await).await
@@ -46,24 +51,26 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
             _ => say(&format!("user {name} is deleted\n")),
         }
     }
-    let old: Vec<_> = (&acls_of(&applied)? - &new).into_iter().map(acls::exactly).collect();
-    if !old.is_empty() {
+    let obsolete: Vec<_> =
+        (&acls_of(&applied)? - &wanted_acls).into_iter().map(acls::exactly).collect();
+    if !obsolete.is_empty() {
         for deleted in
-            cluster.retry(async |cluster| acls::delete(cluster, old.clone()).await).await?
+            cluster.retry(async |cluster| acls::delete(cluster, obsolete.clone()).await).await?
         {
             deleted?;
         }
     }
     job.note(|record| record.users = wanted).await?;
+
     let mut outcomes = Vec::new();
     for user in users {
         outcomes.push(set_password(job, cluster, user).await);
     }
-    all_of(outcomes)
+    combine_failures(outcomes)
 }
 
 async fn set_password(job: &Job, cluster: &mut Cluster, user: &User) -> Result<(), Failure> {
-    let password = passwords::of(job, user).await?;
+    let password = passwords::read(job, user).await?;
     let set = [(Mechanism::Sha512, password.as_str(), ITERATIONS)];
     cluster.retry(async |cluster| users::alter(cluster, &user.name, &[], &set).await).await?;
     say(&format!("user {} has the password in Secret {}\n", user.name, user.secret));
@@ -72,11 +79,14 @@ async fn set_password(job: &Job, cluster: &mut Cluster, user: &User) -> Result<(
 
 /// The ACLs of all users.
 fn acls_of(record: &Users) -> Result<BTreeSet<Acl>, Failure> {
-    let rules = record.iter().flat_map(|(user, rules)| rules.iter().map(move |rule| (user, rule)));
-    rules
-        .map(|(user, rule)| {
-            rule.acl(format!("User:{user}"))
-                .map_err(|why| Failure::new(format!("user {user}: {why}")))
-        })
-        .collect()
+    let mut acls = BTreeSet::new();
+    for (user, rules) in record {
+        for rule in rules {
+            acls.insert(
+                rule.acl(format!("User:{user}"))
+                    .map_err(|why| Failure::new(format!("user {user}: {why}")))?,
+            );
+        }
+    }
+    Ok(acls)
 }

@@ -9,7 +9,7 @@ use super::look::{Acl, Asked, Groups, Names, Schemas, Side, Topic, VALIDATIONS};
 use crate::mirrors::is_private;
 use crate::mirrors::report::{LAGGING_MS, problem};
 use crate::takeover::check::report::Level::{Difference, Obstacle, Unchecked};
-use crate::takeover::check::report::{Findings, Level, some};
+use crate::takeover::check::report::{Findings, Level, list_some};
 use crate::units;
 use vltava_config::master_key;
 use vltava_metadata::masks::{strategies, tags_in};
@@ -53,9 +53,11 @@ type Rule = (Level, &'static str, String, &'static str);
 struct Notes(Vec<(Rule, Vec<String>)>);
 
 impl Notes {
+    /// Notes a finding about `place`, such as a topic. `next` is the advice.
     fn add(
         &mut self,
-        (level, kind): (Level, &'static str),
+        level: Level,
+        kind: &'static str,
         place: impl ToString,
         cause: impl ToString,
         next: &'static str,
@@ -67,20 +69,21 @@ impl Notes {
         }
     }
 
-    /// The answers of the source and the destination, if both have given one.
+    /// Returns the answers of the source and the destination, if both have given one. Otherwise notes
+    /// that this `kind` of thing is unchecked.
     fn both<'a, T>(
         &mut self,
         kind: &'static str,
-        theirs: &'a Asked<T>,
-        ours: &'a Asked<T>,
+        in_source: &'a Asked<T>,
+        in_destination: &'a Asked<T>,
     ) -> Option<(&'a T, &'a T)> {
-        for (side, answer) in [("source", theirs), ("destination", ours)] {
+        for (side, answer) in [("source", in_source), ("destination", in_destination)] {
             if let Err(why) = answer {
                 let next = "ask as a user who may describe them, or compare them by hand";
-                self.add((Unchecked, kind), format!("{kind} of the {side}"), why, next);
+                self.add(Unchecked, kind, format!("{kind} of the {side}"), why, next);
             }
         }
-        theirs.as_ref().ok().zip(ours.as_ref().ok())
+        in_source.as_ref().ok().zip(in_destination.as_ref().ok())
     }
 }
 
@@ -92,50 +95,55 @@ pub(super) fn judge(
     accepted: &Accepted,
 ) -> Findings {
     let mut notes = Notes::default();
-    let running: Vec<_> = mirrors.iter().filter(|it| it.mirror.phase != Phase::Stopped).collect();
-    let mut names: BTreeSet<_> = running.iter().map(|one| one.topic.as_str()).collect();
+    let running: Vec<_> =
+        mirrors.iter().filter(|described| described.mirror.phase != Phase::Stopped).collect();
+    let mut names: BTreeSet<_> = running.iter().map(|described| described.topic.as_str()).collect();
     // A group that moves needs its offsets in the destination's own topics too.
-    names.extend(
-        source.mirrored_back.iter().flatten().filter(|_| !running.is_empty()).map(String::as_str),
-    );
-    coverage(&mut notes, source, destination, &names);
-    for one in running {
-        progress(&mut notes, one);
-        let name = &one.topic;
-        if one.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
+    if !running.is_empty() {
+        names.extend(source.mirrored_back.iter().flatten().map(String::as_str));
+    }
+    check_coverage(&mut notes, source, destination, &names);
+
+    for described in running {
+        check_progress(&mut notes, described);
+        let name = &described.topic;
+        if described.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
             let cause =
                 "records have arrived without their masked fields, and a failover loses them";
             let next = "give the link's user Read on /tags/TAG/TOPIC and mirror the topic again, or set \
                         mirror.accept.masked.records=true";
-            notes.add(
-                (if accepted.masked_records { Difference } else { Obstacle }, "masks"),
-                name,
-                cause,
-                next,
-            );
+            let level = if accepted.masked_records { Difference } else { Obstacle };
+            notes.add(level, "masks", name, cause, next);
         }
+
         match source.topics.get(name).zip(destination.topics.get(name)) {
-            Some((theirs, ours)) if !theirs.settings.is_empty() && !ours.settings.is_empty() => {
-                replicas(&mut notes, name, theirs, ours);
-                settings(&mut notes, name, theirs, ours);
-                features(&mut notes, name, (theirs, ours), accepted);
-                masks(&mut notes, name, theirs, ours);
+            Some((in_source, in_destination))
+                if !in_source.settings.is_empty() && !in_destination.settings.is_empty() =>
+            {
+                compare_replicas(&mut notes, name, in_source, in_destination);
+                compare_settings(&mut notes, name, in_source, in_destination);
+                compare_features(&mut notes, name, in_source, in_destination, accepted);
+                compare_masks(&mut notes, name, in_source, in_destination);
             }
             _ => {
                 let cause = "a cluster does not show the topic or its settings";
-                notes.add((Unchecked, "settings"), name, cause, "ask as a user who may see them");
+                notes.add(Unchecked, "settings", name, cause, "ask as a user who may see them");
             }
         }
     }
-    if let Some((theirs, ours)) = notes.both("groups", &source.groups, &destination.groups) {
-        groups(&mut notes, theirs, ours, &names);
+
+    if let Some((in_source, in_destination)) =
+        notes.both("groups", &source.groups, &destination.groups)
+    {
+        compare_groups(&mut notes, in_source, in_destination, &names);
     }
-    rights(&mut notes, source, destination, accepted);
-    registries(&mut notes, source, destination);
-    clocks(&mut notes, source.clock_ms.zip(destination.clock_ms));
+    compare_rights(&mut notes, source, destination, accepted);
+    compare_registries(&mut notes, source, destination);
+    compare_clocks(&mut notes, source.clock_ms.zip(destination.clock_ms));
+
     let mut findings = Findings::default();
     for ((level, kind, cause, next), places) in notes.0 {
-        findings.add(level, kind, some(places), cause, next);
+        findings.add(level, kind, list_some(places), cause, next);
     }
     findings
 }
@@ -156,27 +164,32 @@ pub(super) fn sync(findings: &mut Findings, status: &SyncStatus) {
 
 /// Whether a cluster has withheld information that could hide an obstacle.
 pub(super) fn may_hide_obstacles(findings: &Findings, has_registries: bool) -> bool {
-    findings.of(Unchecked).any(|finding| match finding.kind {
+    findings.with_level(Unchecked).any(|finding| match finding.kind {
         "clocks" | "quotas" => false,
         "schemas" => has_registries,
         _ => true,
     })
 }
 
-fn coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTreeSet<&str>) {
+/// Notes the source's topics that are not among the `mirrored` ones, and a source that cannot be
+/// fenced.
+fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTreeSet<&str>) {
     let next = "vltava cluster-mirrors --start, if clients need them";
     if mirrored.is_empty() {
-        notes.add((Obstacle, "topics"), "the cluster mirror", "it mirrors no topic", next);
+        notes.add(Obstacle, "topics", "the cluster mirror", "it mirrors no topic", next);
     }
+
     if source.mirrored_back.is_none() {
         let cause = "it runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no client on";
         notes.add(
-            (Difference, "fence"),
+            Difference,
+            "fence",
             "the source",
             cause,
             "stop its producers yourself, before --stop or after a failover",
         );
     }
+
     let names = source.topics.keys().filter(|name| !is_private(name));
     for name in names.filter(|name| !mirrored.contains(name.as_str())) {
         let cause = if destination.topics.contains_key(name) {
@@ -184,11 +197,12 @@ fn coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTr
         } else {
             "not mirrored: missing after a fail-over"
         };
-        notes.add((Difference, "topics"), name, cause, next);
+        notes.add(Difference, "topics", name, cause, next);
     }
 }
 
-fn progress(notes: &mut Notes, Described { topic, mirror, partitions }: &Described) {
+/// Notes the partitions of a mirrored topic that are not being copied, or lag.
+fn check_progress(notes: &mut Notes, Described { topic, mirror, partitions }: &Described) {
     for status in partitions {
         let place = format!("{topic}-{}", status.partition);
         let is_late = status.lag_ms.is_some_and(|ms| ms >= LAGGING_MS);
@@ -207,12 +221,13 @@ fn progress(notes: &mut Notes, Described { topic, mirror, partitions }: &Describ
             }
             _ => continue,
         };
-        notes.add((level, kind), place, cause, DESCRIBE);
+        notes.add(level, kind, place, cause, DESCRIBE);
     }
+
     let lag: i64 = partitions.iter().filter_map(|status| status.lag()).sum();
     if lag > 0 {
         let cause = "this many records have not arrived yet, and a fail-over would lose them";
-        notes.add((Difference, "lag"), format!("{topic} ({lag})"), cause, DESCRIBE);
+        notes.add(Difference, "lag", format!("{topic} ({lag})"), cause, DESCRIBE);
     }
 }
 
@@ -223,32 +238,36 @@ fn limit(topic: &Topic, key: &str) -> Option<u64> {
 }
 
 /// The replicas that a write with acks=all needs. A partition with fewer needs them all.
-fn needed(topic: &Topic) -> usize {
+fn replicas_needed(topic: &Topic) -> usize {
     let set = topic.settings.get("min.insync.replicas");
     set.and_then(|value| value.parse::<usize>().ok()).unwrap_or(1).min(topic.replicas)
 }
 
-fn replicas(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
+/// Notes where a topic has fewer partitions at the destination, or less redundancy.
+fn compare_replicas(notes: &mut Notes, name: &str, in_source: &Topic, in_destination: &Topic) {
     let kind = "min.insync.replicas";
-    if ours.partitions < theirs.partitions {
+    if in_destination.partitions < in_source.partitions {
         let cause = "the source has more partitions, whose records would be lost";
-        notes.add((Obstacle, "partitions"), name, cause, DESCRIBE);
+        notes.add(Obstacle, "partitions", name, cause, DESCRIBE);
     }
-    if ours.in_sync < needed(ours) {
+    if in_destination.in_sync < replicas_needed(in_destination) {
         let cause = "fewer replicas are in sync than min.insync.replicas: a stop would not finish";
-        notes.add((Obstacle, kind), name, cause, "vltava cluster status names the brokers");
-    } else if needed(ours) < needed(theirs) {
-        let here = needed(ours);
-        let there = needed(theirs);
+        notes.add(Obstacle, kind, name, cause, "vltava cluster status names the brokers");
+    } else if replicas_needed(in_destination) < replicas_needed(in_source) {
+        let here = replicas_needed(in_destination);
+        let there = replicas_needed(in_source);
         let cause = format!("acks=all waits for {here} of the replicas, at the source for {there}");
-        notes.add((Difference, kind), name, cause, "raise min.insync.replicas, or add replicas");
-    } else if ours.replicas == needed(ours) && theirs.replicas > needed(theirs) {
+        notes.add(Difference, kind, name, cause, "raise min.insync.replicas, or add replicas");
+    } else if in_destination.replicas == replicas_needed(in_destination)
+        && in_source.replicas > replicas_needed(in_source)
+    {
         let cause = "writes stop when one broker is away, unlike at the source";
-        notes.add((Difference, kind), name, cause, "add replicas: vltava reassign-partitions");
+        notes.add(Difference, kind, name, cause, "add replicas: vltava reassign-partitions");
     }
 }
 
-fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
+/// Notes the limits of a topic that are stricter at the destination, and policies that differ.
+fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destination: &Topic) {
     let limits = [
         ("retention", "retention.ms", "records are deleted earlier"),
         ("retention", "retention.bytes", "records are deleted earlier"),
@@ -267,13 +286,24 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
             "records with old timestamps would be refused",
         ),
     ];
-    let is_compacted = ours.settings.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
-    for (kind, key, harm) in limits.into_iter().filter(|it| is_compacted || it.0 != "compaction") {
-        if limit(ours, key).zip(limit(theirs, key)).is_some_and(|(here, there)| here < there) {
+
+    let is_compacted = in_destination
+        .settings
+        .get("cleanup.policy")
+        .is_some_and(|policy| policy.contains("compact"));
+    for (kind, key, harm) in limits {
+        if kind == "compaction" && !is_compacted {
+            continue;
+        }
+        if limit(in_destination, key)
+            .zip(limit(in_source, key))
+            .is_some_and(|(here, there)| here < there)
+        {
             let cause = format!("{key} is lower than at the source: {harm}");
-            notes.add((Obstacle, kind), name, cause, SETTING);
+            notes.add(Obstacle, kind, name, cause, SETTING);
         }
     }
+
     for (level, key) in [(Obstacle, "cleanup.policy"), (Difference, "message.timestamp.type")] {
         let words = |topic: &Topic| -> Names {
             let words = topic
@@ -283,23 +313,30 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
                 .flat_map(|value| vltava_protocol::types::list_items(value));
             words.map(|word| word.trim().to_owned()).collect()
         };
-        let here = words(ours);
-        let there = words(theirs);
+        let here = words(in_destination);
+        let there = words(in_source);
         if here != there {
-            let cause = format!("{key} is {}, at the source {}", some(here), some(there));
-            notes.add((level, "settings"), name, cause, SETTING);
+            let cause = format!("{key} is {}, at the source {}", list_some(here), list_some(there));
+            notes.add(level, "settings", name, cause, SETTING);
         }
     }
 }
 
 /// Compares the topic settings that the mirror does not sync from source to destination.
-fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), accepted: &Accepted) {
-    if theirs.id != ours.id && !theirs.id.is_zero() {
+fn compare_features(
+    notes: &mut Notes,
+    name: &str,
+    in_source: &Topic,
+    in_destination: &Topic,
+    accepted: &Accepted,
+) {
+    if in_source.id != in_destination.id && !in_source.id.is_zero() {
         let cause = "the topic has another id here: running clients of franz-go, and share consumers, need a restart";
         let next = "restart them after the move; or delete a mirror that 0.3.0 or you have created, and start it again";
-        notes.add((Difference, "clients"), name, cause, next);
+        notes.add(Difference, "clients", name, cause, next);
     }
-    if let Some(kind) = remote_kind(|key| theirs.settings.get(key).map(String::as_str)) {
+
+    if let Some(kind) = remote_kind(|key| in_source.settings.get(key).map(String::as_str)) {
         let cause = format!(
             "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
         );
@@ -308,62 +345,78 @@ fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), acc
         } else {
             (Obstacle, "stop the mirror, or accept that in mirror.remote.topics.include")
         };
-        notes.add((level, "remote-storage"), name, cause, next);
+        notes.add(level, "remote-storage", name, cause, next);
     }
+
     let is_encrypted = |topic: &Topic| {
         topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
     };
-    if is_encrypted(theirs) && !is_encrypted(ours) {
+    if is_encrypted(in_source) && !is_encrypted(in_destination) {
         let cause = "only the source has an encryption.key: the records may be unencrypted here";
-        notes.add((Difference, "encryption"), name, cause, CONFIGURE);
+        notes.add(Difference, "encryption", name, cause, CONFIGURE);
     }
+
     let is_validated = |topic: &Topic| {
-        VALIDATIONS.iter().any(|key| topic.settings.get(*key).is_some_and(|it| it == "true"))
+        VALIDATIONS.iter().any(|key| topic.settings.get(*key).is_some_and(|value| value == "true"))
     };
-    if is_validated(theirs) && !is_validated(ours) {
+    if is_validated(in_source) && !is_validated(in_destination) {
         let cause = "only the source validates schema ids: any record would be accepted";
-        notes.add((Difference, "validation"), name, cause, CONFIGURE);
+        notes.add(Difference, "validation", name, cause, CONFIGURE);
     }
 }
 
-fn masks(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
-    if tags_in(&theirs.settings).next().is_none() {
+/// For a topic with masked fields at the source, notes what readers would lose or see here.
+fn compare_masks(notes: &mut Notes, name: &str, in_source: &Topic, in_destination: &Topic) {
+    if tags_in(&in_source.settings).next().is_none() {
         return;
     }
     let cause = "the source masks fields: unless the link's user has the right to them, they are blank here, and a \
                  failover loses them";
     let next = "ask the source: vltava why acl User:LINK Read tag:TAG/TOPIC";
-    notes.add((Difference, "masks"), name, cause, next);
-    if strategies(&theirs.settings) != strategies(&ours.settings)
-        && tags_in(&ours.settings).next().is_some()
+    notes.add(Difference, "masks", name, cause, next);
+
+    if strategies(&in_source.settings) != strategies(&in_destination.settings)
+        && tags_in(&in_destination.settings).next().is_some()
     {
         let cause = "the strategies for subjects differ: readers without the right to the tags get no values";
-        notes.add((Obstacle, "masks"), name, cause, CONFIGURE);
+        notes.add(Obstacle, "masks", name, cause, CONFIGURE);
     }
-    if tags_in(&theirs.settings).any(|tag| tags_in(&ours.settings).all(|it| it != tag)) {
+    if tags_in(&in_source.settings)
+        .any(|tag| tags_in(&in_destination.settings).all(|other| other != tag))
+    {
         let cause =
             "masked.tags lacks tags of the source: every reader sees those fields if they arrive";
-        notes.add((Difference, "masks"), name, cause, SETTING);
+        notes.add(Difference, "masks", name, cause, SETTING);
     }
 }
 
-fn groups(notes: &mut Notes, theirs: &Groups, ours: &Groups, mirrored: &BTreeSet<&str>) {
-    for (group, offsets) in theirs {
+/// Notes the groups whose offsets in `mirrored` topics are missing at the destination, or older.
+fn compare_groups(
+    notes: &mut Notes,
+    in_source: &Groups,
+    in_destination: &Groups,
+    mirrored: &BTreeSet<&str>,
+) {
+    for (group, offsets) in in_source {
         let mut is_missing = false;
-        let mut again = 0_i64;
-        for (at, offset) in offsets.iter().filter(|(at, _)| mirrored.contains(at.topic.as_str())) {
-            match ours.get(group).and_then(|offsets| offsets.get(at)) {
-                Some(copied) => again = again.saturating_add(offset.saturating_sub(*copied).max(0)),
+        let mut read_again = 0_i64;
+        for (partition, offset) in
+            offsets.iter().filter(|(partition, _)| mirrored.contains(partition.topic.as_str()))
+        {
+            match in_destination.get(group).and_then(|offsets| offsets.get(partition)) {
+                Some(copied) => {
+                    read_again = read_again.saturating_add(offset.saturating_sub(*copied).max(0))
+                }
                 None => is_missing = true,
             }
         }
         if is_missing {
             let cause = "offsets are missing at the destination: auto.offset.reset would decide";
-            notes.add((Obstacle, "groups"), group, cause, COPY);
-        } else if again > 0 {
+            notes.add(Obstacle, "groups", group, cause, COPY);
+        } else if read_again > 0 {
             let cause = "these groups would read this many records again";
             let next = "lower mirror.sync.interval.ms; a graceful stop copies the last offsets";
-            notes.add((Difference, "groups"), format!("{group} ({again})"), cause, next);
+            notes.add(Difference, "groups", format!("{group} ({read_again})"), cause, next);
         }
     }
 }
@@ -378,31 +431,33 @@ fn missing_acl(notes: &mut Notes, acl: &Acl, accepted: &Accepted) {
         let next = "add them: vltava acls --add; see --ignore-user";
         (Obstacle, "ACLs that the destination lacks, and that the sync never copies", next)
     };
-    notes.add((level, "acls"), &acl.text, cause, next);
+    notes.add(level, "acls", &acl.text, cause, next);
 }
 
-fn rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
+/// Compares the authorizers and their ACLs, the quotas, and the SCRAM users.
+fn compare_rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
     match notes.both("acls", &source.acls, &destination.acls) {
         Some((_, None)) if destination.has_policy => {
             let cause = "Open Policy Agent decides there, and its policy cannot be compared";
             let next = "make sure that it allows the same as the source";
-            notes.add((Difference, "acls"), "the destination", cause, next);
+            notes.add(Difference, "acls", "the destination", cause, next);
         }
         Some((_, _)) if source.has_policy => {
             let cause =
                 "Open Policy Agent decides in the source, and not there: its policy would not hold";
             let next = "set authorizer.class.name and opa.authorizer.url as in the source";
             let level = if matches!(destination.acls, Ok(None)) { Obstacle } else { Difference };
-            notes.add((level, "acls"), "the destination", cause, next);
+            notes.add(level, "acls", "the destination", cause, next);
         }
-        Some((Some(theirs), Some(ours))) => {
-            for acl in theirs.difference(ours) {
+        Some((Some(in_source), Some(in_destination))) => {
+            for acl in in_source.difference(in_destination) {
                 missing_acl(notes, acl, accepted);
             }
-            for acl in ours.difference(theirs) {
+            for acl in in_destination.difference(in_source) {
                 let next = "remove those that deny or allow too much: vltava acls --remove";
                 notes.add(
-                    (Difference, "acls"),
+                    Difference,
+                    "acls",
                     &acl.text,
                     "ACLs that only the destination has",
                     next,
@@ -411,69 +466,69 @@ fn rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accep
         }
         Some((Some(_), None)) => {
             let cause = "it has no authorizer, unlike the source: every client may do everything";
-            notes.add((Obstacle, "acls"), "the destination", cause, "set authorizer.class.name");
+            notes.add(Obstacle, "acls", "the destination", cause, "set authorizer.class.name");
         }
         Some((None, Some(_))) => {
             let cause = "it has an authorizer, unlike the source: clients need ACLs";
-            notes.add((Difference, "acls"), "the destination", cause, "vltava acls --add");
+            notes.add(Difference, "acls", "the destination", cause, "vltava acls --add");
         }
         _ => {}
     }
-    if let Some((theirs, ours)) = notes.both("quotas", &source.quotas, &destination.quotas) {
-        for quota in theirs.difference(ours) {
+
+    if let Some((in_source, in_destination)) =
+        notes.both("quotas", &source.quotas, &destination.quotas)
+    {
+        for quota in in_source.difference(in_destination) {
             let next = "set mirror.quotas.enable=true, or add them: vltava configs --alter";
-            notes.add((Difference, "quotas"), quota, "quotas that the destination lacks", next);
+            notes.add(Difference, "quotas", quota, "quotas that the destination lacks", next);
         }
-        for quota in ours.difference(theirs) {
+        for quota in in_destination.difference(in_source) {
             let cause = "quotas that only the destination has";
-            notes.add((Difference, "quotas"), quota, cause, CONFIGURE);
+            notes.add(Difference, "quotas", quota, cause, CONFIGURE);
         }
     }
-    if let Some((theirs, ours)) = notes.both("users", &source.users, &destination.users) {
-        for user in theirs.difference(ours) {
+
+    if let Some((in_source, in_destination)) =
+        notes.both("users", &source.users, &destination.users)
+    {
+        for user in in_source.difference(in_destination) {
             if user.rsplit_once(" (").is_some_and(|(name, _)| accepted.has_user(name)) {
-                notes.add(
-                    (Difference, "users"),
-                    user,
-                    "users that only the source needs",
-                    UNNEEDED,
-                );
+                notes.add(Difference, "users", user, "users that only the source needs", UNNEEDED);
                 continue;
             }
             let next =
                 "add them with vltava configs --alter: passwords cannot be read from a cluster";
-            notes.add(
-                (Obstacle, "users"),
-                user,
-                "users who cannot log in at the destination",
-                next,
-            );
+            notes.add(Obstacle, "users", user, "users who cannot log in at the destination", next);
         }
     }
 }
 
-fn registries(notes: &mut Notes, source: &Side, destination: &Side) {
+fn compare_registries(notes: &mut Notes, source: &Side, destination: &Side) {
     match source.schemas.as_ref().zip(destination.schemas.as_ref()) {
-        Some((theirs, ours)) => {
-            if let Some((theirs, ours)) = notes.both("schemas", theirs, ours) {
-                schemas(notes, theirs, ours);
+        Some((in_source, in_destination)) => {
+            if let Some((in_source, in_destination)) =
+                notes.both("schemas", in_source, in_destination)
+            {
+                compare_schemas(notes, in_source, in_destination);
             }
         }
         None if source.topics.contains_key("_schemas") => {
             let next = "give --source-registry and --registry to link check, or use two profiles with registries";
-            notes.add((Unchecked, "schemas"), "schemas", "the source has a registry", next);
+            notes.add(Unchecked, "schemas", "schemas", "the source has a registry", next);
         }
         None => {}
     }
 }
 
 /// Compares the schemas. Records name their schema by id, so an id must mean the same on both sides.
-fn schemas(notes: &mut Notes, theirs: &Schemas, ours: &Schemas) {
-    let texts: BTreeMap<_, _> =
-        ours.iter().map(|((subject, _), (id, text))| ((context(subject), *id), text)).collect_map();
-    for (key, (id, text)) in theirs {
+fn compare_schemas(notes: &mut Notes, in_source: &Schemas, in_destination: &Schemas) {
+    let texts: BTreeMap<_, _> = in_destination
+        .iter()
+        .map(|((subject, _), (id, text))| ((context(subject), *id), text))
+        .collect_map();
+    for (key, (id, text)) in in_source {
         let (subject, version) = key;
-        let cause = match (texts.get(&(context(subject), *id)), ours.get(key)) {
+        let cause = match (texts.get(&(context(subject), *id)), in_destination.get(key)) {
             (Some(other), _) if *other != text => {
                 "the id means another schema at the destination: records would be misread"
             }
@@ -482,7 +537,7 @@ fn schemas(notes: &mut Notes, theirs: &Schemas, ours: &Schemas) {
             _ => continue,
         };
         let next = "set mirror.schemas.enable=true, and register schemas at the source alone";
-        notes.add((Obstacle, "schemas"), format!("{subject} {version} (id {id})"), cause, next);
+        notes.add(Obstacle, "schemas", format!("{subject} {version} (id {id})"), cause, next);
     }
 }
 
@@ -491,19 +546,20 @@ fn context(subject: &str) -> &str {
     subject.strip_prefix(":.").and_then(|rest| rest.split(':').next()).unwrap_or_default()
 }
 
-fn clocks(notes: &mut Notes, both: Option<(Millis, Millis)>) {
+/// `both` has how far the clocks of the source and of the destination are ahead of this machine's.
+fn compare_clocks(notes: &mut Notes, both: Option<(Millis, Millis)>) {
     let next = "keep the clocks of all nodes right, with NTP";
-    match both.map(|(theirs, ours)| ours - theirs) {
+    match both.map(|(in_source, in_destination)| in_destination - in_source) {
         Some(skew) if skew.abs() > SKEW_MAX_MS => {
             let span = units::span(skew.abs());
             let side = if skew > 0 { "ahead" } else { "behind" };
             let cause =
                 format!("the destination's is {span} {side}: retention and timestamps shift");
-            notes.add((Difference, "clocks"), "clocks", cause, next);
+            notes.add(Difference, "clocks", "clocks", cause, next);
         }
         Some(_) => {}
         None => {
-            notes.add((Unchecked, "clocks"), "clocks", "a cluster does not report its time", next)
+            notes.add(Unchecked, "clocks", "clocks", "a cluster does not report its time", next)
         }
     }
 }

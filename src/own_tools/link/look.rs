@@ -108,6 +108,7 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
         }
         (acls, has_policy) => (acls, matches!(has_policy, Ok(true))),
     };
+
     Ok(Side {
         topics,
         mirrored_back: None,
@@ -124,16 +125,25 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
 async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, ClientError> {
     let mut topics = BTreeMap::new();
     for topic in cluster.metadata(None, false).await?.topics {
-        let all = &topic.partitions;
+        let partitions = &topic.partitions;
         let seen = Topic {
             id: topic.topic_id,
-            partitions: all.len(),
-            replicas: all.iter().map(|one| one.replica_nodes.len()).min().unwrap_or(0),
-            in_sync: all.iter().map(|one| one.isr_nodes.len()).min().unwrap_or(0),
+            partitions: partitions.len(),
+            replicas: partitions
+                .iter()
+                .map(|partition| partition.replica_nodes.len())
+                .min()
+                .unwrap_or(0),
+            in_sync: partitions
+                .iter()
+                .map(|partition| partition.isr_nodes.len())
+                .min()
+                .unwrap_or(0),
             settings: BTreeMap::new(),
         };
         topics.insert(topic.name.unwrap_or_default(), seen);
     }
+
     let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
     for (name, settings) in admin::settings::of_topics(cluster, topics.keys(), &keys).await? {
         topics.entry(name).and_modify(|topic| topic.settings = settings);
@@ -147,7 +157,10 @@ async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
     for group in every_group(cluster).await? {
         if !group.group_type.eq_ignore_ascii_case("share") {
             let offsets = committed(cluster, &group.group_id, None).await?.into_iter();
-            groups.insert(group.group_id, offsets.map(|(at, it)| (at, it.offset)).collect_map());
+            groups.insert(
+                group.group_id,
+                offsets.map(|(partition, commit)| (partition, commit.offset)).collect_map(),
+            );
         }
     }
     Ok(groups)
@@ -155,8 +168,8 @@ async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
 
 async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientError> {
     let portable = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
-    let Some(all) = admin::acls::all(cluster).await? else { return Ok(None) };
-    let acls = all.into_iter().map(|acl| {
+    let Some(described) = admin::acls::all(cluster).await? else { return Ok(None) };
+    let acls = described.into_iter().map(|acl| {
         let [kind, pattern, operation, allows] =
             spelled(acl.codes()).map(Option::unwrap_or_default);
         let user = &acl.principal;
@@ -203,16 +216,16 @@ async fn clock_ms(cluster: &mut Cluster) -> Option<Millis> {
     let quorum =
         tokio::time::timeout(CLOCK_TIMEOUT, admin::quorum::describe(cluster)).await.ok()?.ok()?;
     let now = before + (Clock::System.now() - before) / 2;
-    let leader = quorum.current_voters.iter().find(|one| one.replica_id == quorum.leader_id)?;
-    (leader.last_fetch_timestamp > 0).then(|| leader.last_fetch_timestamp - now)
+    let leader = quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
+    if leader.last_fetch_timestamp > 0 { Some(leader.last_fetch_timestamp - now) } else { None }
 }
 
 /// Converts a registry's list of schema versions into the form that is compared.
 pub(super) fn schemas(versions: &[Value]) -> Schemas {
-    let version = |one: &Value| {
-        let key = (one["subject"].as_str()?.to_owned(), one["version"].as_i64()?);
-        let text: String = one["schema"].as_str()?.split_whitespace().collect();
-        Some((key, (one["id"].as_i64()?, text)))
+    let version = |entry: &Value| {
+        let key = (entry["subject"].as_str()?.to_owned(), entry["version"].as_i64()?);
+        let text: String = entry["schema"].as_str()?.split_whitespace().collect();
+        Some((key, (entry["id"].as_i64()?, text)))
     };
     versions.iter().filter_map(version).collect_map()
 }

@@ -27,6 +27,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| check(parsed, cluster).await.map_err(escaped))
 }
 
+/// Prints the findings for a failover. Fails if there are obstacles, or if parts that may have some
+/// could not be checked.
 async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     if parsed.arguments != ["check"] {
         return Err(Failure::misread("its only command is check: see --help"));
@@ -34,9 +36,10 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     if parsed.has("registry") != parsed.has("source-registry") {
         return Err(Failure::misread("--registry and --source-registry go together"));
     }
+
     let link = mirrors::link(cluster, parsed.value("mirror").unwrap_or_default()).await?;
     let (findings, is_blind) =
-        findings(parsed, [&mut mirrors::source(parsed, &link)?, cluster], &link, None).await?;
+        findings(parsed, &mut mirrors::source(parsed, &link)?, cluster, &link, None).await?;
     let from = link.get(BOOTSTRAP).unwrap_or_default();
     let report = Report {
         subject: format!("a fail-over of cluster mirror {}, from {from}", link.name),
@@ -48,7 +51,8 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     } else {
         say(&report.text())
     }
-    let obstacles = report.findings.of(Level::Obstacle).count();
+
+    let obstacles = report.findings.with_level(Level::Obstacle).count();
     if obstacles == 0 && is_blind && !parsed.has("allow-unchecked") {
         return Err(Failure::new(
             "the parts that were not checked may have obstacles: ask as users who may describe both clusters \
@@ -63,34 +67,36 @@ pub(super) fn at_source(error: ClientError) -> Failure {
     Failure { why: format!("the source cannot be asked: {}", failure.why), ..failure }
 }
 
-/// What would go wrong in a failover of `link`, or in a planned switch of the topics `switched`. The flag tells whether
-/// a part that may have obstacles could not be checked.
+/// Finds what would go wrong in a failover of `link`, or in a planned switch of the sorted topics
+/// `switched`. `cluster` is the destination. Also returns whether a part that may have obstacles
+/// could not be checked.
 pub(super) async fn findings(
     parsed: &Parsed,
-    [there, cluster]: [&mut Cluster; 2],
+    source_cluster: &mut Cluster,
+    cluster: &mut Cluster,
     link: &Link,
     switched: Option<&[String]>,
 ) -> Result<(Findings, bool), Failure> {
-    let mut source = look::side(there).await.map_err(at_source)?;
+    let mut source = look::side(source_cluster).await.map_err(at_source)?;
     let mut destination = look::side(cluster).await?;
-    let registries = registry_of(parsed, "source-registry", "source-config")?.zip(registry_of(
-        parsed,
-        "registry",
-        "command-config",
-    )?);
-    if let Some((theirs, ours)) = &registries {
-        source.schemas = Some(schemas_of(parsed, theirs).await);
-        destination.schemas = Some(schemas_of(parsed, ours).await);
+
+    let source_registry = registry_properties(parsed, "source-registry", "source-config")?;
+    let destination_registry = registry_properties(parsed, "registry", "command-config")?;
+    let registries = source_registry.zip(destination_registry);
+    if let Some((source_registry, destination_registry)) = &registries {
+        source.schemas = Some(read_schemas(parsed, source_registry).await);
+        destination.schemas = Some(read_schemas(parsed, destination_registry).await);
     }
     let id = cluster.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
-    source.mirrored_back = match questions::ask(there, &MirroredQuestion(id)).await {
+    source.mirrored_back = match questions::ask(source_cluster, &MirroredQuestion(id)).await {
         Err(ClientError::Unsupported(_)) => None,
         answer => Some(answer.map_err(at_source)?.mirrored.into_keys().collect()),
     };
+
     let mut topics = describe(cluster, None).await?;
-    topics.retain(|one| {
-        one.mirror.link == link.name
-            && switched.is_none_or(|all| all.binary_search(&one.topic).is_ok())
+    topics.retain(|described| {
+        described.mirror.link == link.name
+            && switched.is_none_or(|names| names.binary_search(&described.topic).is_ok())
     });
     let ignored = parsed.values("ignore-user");
     let ignored = ignored.iter().map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned());
@@ -99,12 +105,14 @@ pub(super) async fn findings(
         source_users: ignored.chain(source_user(cluster, &link.name).await?).collect(),
         masked_records: link.is_on(ACCEPT_MASKED),
     };
+
     let mut findings = judge::judge(&source, &destination, &topics, &accepted);
     judge::sync(&mut findings, &copier_status(cluster, &link.name).await?);
     if switched.is_some() {
         // A switch waits for the last records and offsets, and names the topics that stay.
-        findings.retain(|it| {
-            it.level != Level::Difference || !["lag", "groups", "topics"].contains(&it.kind)
+        findings.retain(|finding| {
+            finding.level != Level::Difference
+                || !["lag", "groups", "topics"].contains(&finding.kind)
         });
     }
     let is_blind = judge::may_hide_obstacles(&findings, registries.is_some());
@@ -112,16 +120,23 @@ pub(super) async fn findings(
 }
 
 /// The properties for the registry in the option `url`, or else in the profile; none if neither names one.
-fn registry_of(parsed: &Parsed, url: &str, file: &str) -> Result<Option<Properties>, Failure> {
+fn registry_properties(
+    parsed: &Parsed,
+    url: &str,
+    file: &str,
+) -> Result<Option<Properties>, Failure> {
     if !parsed.has(url) && !parsed.has("source-profile") {
         return Ok(None);
     }
     let mut properties = mirrors::properties(parsed, file)?;
     properties.extend(parsed.value(url).map(|url| (registry::URL.to_owned(), url.to_owned())));
-    Ok(tool::property(&properties, registry::URL).is_some().then_some(properties))
+    if tool::property(&properties, registry::URL).is_none() {
+        return Ok(None);
+    }
+    Ok(Some(properties))
 }
 
-async fn schemas_of(parsed: &Parsed, properties: &Properties) -> Asked<Schemas> {
+async fn read_schemas(parsed: &Parsed, properties: &Properties) -> Asked<Schemas> {
     let versions = schemas::every_version(parsed, properties).await;
-    versions.map(|all| look::schemas(&all)).map_err(|failure| failure.why)
+    versions.map(|versions| look::schemas(&versions)).map_err(|failure| failure.why)
 }

@@ -65,7 +65,8 @@ fn accepted(remote: &str) -> Accepted {
 
 fn found(source: &Side, destination: &Side, mirror: Described) -> Vec<(Level, &'static str)> {
     let findings = judge(source, destination, &[mirror], &accepted(""));
-    let all = [Obstacle, Difference, Unchecked].into_iter().flat_map(|level| findings.of(level));
+    let all =
+        [Obstacle, Difference, Unchecked].into_iter().flat_map(|level| findings.with_level(level));
     all.map(|finding| (finding.level, finding.kind)).collect()
 }
 
@@ -144,7 +145,10 @@ fn a_source_in_object_storage_is_an_obstacle_until_it_is_accepted() {
         let mut source = side();
         set(&mut source, key, "true");
         assert_eq!(found(&source, &side(), level()), [(Obstacle, "remote-storage")]);
-        assert_eq!(judge(&source, &side(), &[level()], &accepted("t")).of(Obstacle).count(), 0);
+        assert_eq!(
+            judge(&source, &side(), &[level()], &accepted("t")).with_level(Obstacle).count(),
+            0
+        );
     }
 }
 
@@ -160,7 +164,7 @@ fn the_user_of_the_link_is_no_obstacle() {
     assert_eq!(own, [(Difference, "acls"), (Difference, "users")]);
     assert_eq!(found(&other, &side(), level()), [(Obstacle, "acls"), (Obstacle, "users")]);
     let findings = judge(&other, &side(), &[level()], &accepted(""));
-    assert!(findings.of(Obstacle).all(|it| !it.next.contains("mirror.acls.include")));
+    assert!(findings.with_level(Obstacle).all(|it| !it.next.contains("mirror.acls.include")));
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub(super) struct Cut {
 
 impl Cut {
     /// The truncations that a preview reports for a topic's partitions.
-    pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
+    pub(super) fn from_preview(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
         let cut = |(partition, loss): (PartitionId, Loss)| {
             let records = loss.total();
             let head = loss.head;
@@ -47,7 +47,7 @@ impl Cut {
         match self.head {
             _ if self.whole => format!("its {tail}, to be copied again from the source"),
             0 => format!("its last {tail}, which the source lacks"),
-            all if all == self.records => format!("its first {head}, which the source lacks"),
+            _ if self.head == self.records => format!("its first {head}, which the source lacks"),
             _ => format!("its first {head} and its last {tail}, which the source lacks"),
         }
     }
@@ -64,7 +64,7 @@ fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
 }
 
 /// The message about the records that `--recover` truncates, or would truncate if that were allowed.
-pub(super) fn of_recovery(cuts: &[Cut], is_allowed: bool) -> String {
+pub(super) fn recovery_text(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed && !cuts.is_empty() {
         text.push_str("save what you need: --recover --truncate removes them\n");
@@ -73,7 +73,7 @@ pub(super) fn of_recovery(cuts: &[Cut], is_allowed: bool) -> String {
 }
 
 /// The message about the records that `--start` truncates, or would truncate if that were allowed.
-pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
+pub(super) fn start_text(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed {
         text.push_str("nothing is started or truncated: save what you need, then add --truncate\n");
@@ -88,19 +88,25 @@ pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
 
 /// Whether a topic's mirroring is stopped, and all its partition leaders know that.
 pub(super) fn is_writable(topic: &Described) -> bool {
-    topic.mirror.phase == Phase::Stopped && topic.partitions.iter().all(|it| it.leader.is_some())
+    topic.mirror.phase == Phase::Stopped
+        && topic.partitions.iter().all(|status| status.leader.is_some())
 }
 
 /// The topics of `stopped` that did not stop gracefully, and were not stopped `before` the command.
 pub(super) fn unconfirmed(before: &[Described], stopped: &[Described]) -> Vec<String> {
-    let was_running =
-        |name: &str| before.iter().any(|it| it.topic == name && it.mirror.phase != Phase::Stopped);
-    let found = stopped.iter().filter(|it| !it.mirror.is_in_order && was_running(&it.topic));
-    found.map(|it| it.topic.clone()).collect()
+    let was_running = |name: &str| {
+        before
+            .iter()
+            .any(|described| described.topic == name && described.mirror.phase != Phase::Stopped)
+    };
+    let ungraceful = stopped
+        .iter()
+        .filter(|described| !described.mirror.is_in_order && was_running(&described.topic));
+    ungraceful.map(|described| described.topic.clone()).collect()
 }
 
 /// The reason why a partition holds up the stop of its topic; none if it does not.
-fn wait(phase: Phase, status: &Status) -> Option<String> {
+fn wait_reason(phase: Phase, status: &Status) -> Option<String> {
     let stop = status.stored.stop.as_ref();
     let why = match (phase, problem(status), status.lag()) {
         _ if status.leader.is_none() => "its leader does not answer".to_owned(),
@@ -121,10 +127,12 @@ fn wait(phase: Phase, status: &Status) -> Option<String> {
 pub(super) fn waits(topics: &[Described]) -> String {
     let mut lines = Vec::new();
     for Described { topic, mirror, partitions } in topics {
-        lines.extend(partitions.iter().filter_map(|status| {
-            let line = format!("  {topic}-{}: {}\n", status.partition, wait(mirror.phase, status)?);
-            Some((status.stored.stop.is_some(), line))
-        }));
+        for status in partitions {
+            if let Some(why) = wait_reason(mirror.phase, status) {
+                let line = format!("  {topic}-{}: {why}\n", status.partition);
+                lines.push((status.stored.stop.is_some(), line));
+            }
+        }
     }
     lines.sort_by_key(|(has_ended, _)| *has_ended);
     let mut text: String = lines.iter().take(LISTED_MAX).map(|(_, line)| line.as_str()).collect();
@@ -144,7 +152,10 @@ fn known_lost(topic: &Described, stop: &Stop) -> Option<i64> {
 }
 
 fn stops(topic: &Described) -> impl Iterator<Item = (PartitionId, &Stop)> {
-    topic.partitions.iter().filter_map(|it| Some((it.partition, it.stored.stop.as_ref()?)))
+    topic
+        .partitions
+        .iter()
+        .filter_map(|status| Some((status.partition, status.stored.stop.as_ref()?)))
 }
 
 fn total(topics: &[Described]) -> i64 {
@@ -159,6 +170,7 @@ pub(super) fn text(topics: &[Described]) -> String {
     if topics.is_empty() {
         return String::new();
     }
+
     let mut rows = Vec::new();
     for topic in topics {
         rows.extend(stops(topic).map(|(partition, stop)| {
@@ -174,6 +186,7 @@ pub(super) fn text(topics: &[Described]) -> String {
     }
     let heads =
         ["TOPIC", "PARTITION", "STOPPED-AT", "SOURCE-OFFSET", "KNOWN-LOST", "ABORTED-TRANSACTIONS"];
+
     let verdict = if topics.iter().all(|topic| topic.mirror.is_in_order) {
         "Stopped gracefully: the source has confirmed that all its records are here.\nRecords written there from \
              now on are not copied.\n"
@@ -186,11 +199,12 @@ pub(super) fn text(topics: &[Described]) -> String {
             total(topics)
         )
     };
-    let expired: String = topics
+    let caveats: String = topics
         .iter()
         .flat_map(expired_lines)
         .chain(topics.iter().filter_map(masked_line))
         .collect();
+
     let has = |handover| topics.iter().any(|topic| topic.mirror.handover == Some(handover));
     let fates = [
         (Handover::Unfenced, "The source cannot be fenced: keep its producers away from it.\n"),
@@ -203,7 +217,7 @@ pub(super) fn text(topics: &[Described]) -> String {
     let source =
         fates.into_iter().find(|(handover, _)| has(*handover)).map_or("", |(_, text)| text);
     format!(
-        "{}\n{verdict}{expired}{source}These topics accept writes now.\n",
+        "{}\n{verdict}{caveats}{source}These topics accept writes now.\n",
         columns(&heads, &rows)
     )
 }
@@ -211,22 +225,23 @@ pub(super) fn text(topics: &[Described]) -> String {
 /// The number of the source's oldest offsets that retention had deleted at the destination; none after a failover.
 fn expired(topic: &Described, partition: PartitionId) -> Option<i64> {
     let status = topic.partitions.iter().find(|status| status.partition == partition)?;
-    topic.mirror.is_in_order.then(|| status.stored.expired.unwrap_or(0))
+    if topic.mirror.is_in_order { Some(status.stored.expired.unwrap_or(0)) } else { None }
 }
 
 fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
     stops(topic).filter_map(|(partition, _)| {
         let name = &topic.topic;
-let count = expired(topic, partition).filter(|count| *count > 0)?;
+        let count = expired(topic, partition).filter(|count| *count > 0)?;
         Some(format!("Retention has deleted the first {count} of the source's records in {name}-{partition}.\n"))
     })
 }
 
 /// The line for a topic with records that the source has masked.
 pub(super) fn masked_line(Described { topic, partitions, .. }: &Described) -> Option<String> {
-    let mut all = partitions.iter().filter_map(|it| Some((it.partition, it.stored.masked_from?)));
-    let (partition, offset) = all.next()?;
-    let count = 1 + all.count();
+    let mut masked =
+        partitions.iter().filter_map(|status| Some((status.partition, status.stored.masked_from?)));
+    let (partition, offset) = masked.next()?;
+    let count = 1 + masked.count();
     Some(format!(
         "In {} of {topic}, records lack the fields that the source has masked: in {topic}-{partition} from offset \
              {offset} on.\n",
@@ -252,8 +267,9 @@ pub(super) fn json(topics: &[Described]) -> Value {
                 "aborted": aborted.collect::<Vec<_>>(),
             })
         });
+
         let partitions: Vec<_> = partitions.collect();
-        let is_masked = topic.partitions.iter().any(|it| it.stored.masked_from.is_some());
+        let is_masked = topic.partitions.iter().any(|status| status.stored.masked_from.is_some());
         json!({"topic": topic.topic, "in_order": topic.mirror.is_in_order, "masked": is_masked, "partitions": partitions})
     };
     json!({

@@ -87,15 +87,17 @@ fn complain(text: &str) {
 }
 
 /// The action that the command line asks for. Fails if its other options do not fit that action.
-fn action_of(parsed: &Parsed) -> Result<&'static str, Failure> {
+fn parse_action(parsed: &Parsed) -> Result<&'static str, Failure> {
     let action = ACTIONS.into_iter().find(|action| parsed.has(action));
     let action = action.ok_or_else(|| Failure::misread("name an action: see --help"))?;
-    let foreign =
+
+    let misplaced =
         OWNERS.iter().find(|(option, owners)| parsed.has(option) && !owners.contains(&action));
-    if let Some((option, owners)) = foreign {
+    if let Some((option, owners)) = misplaced {
         let owners = command::list(owners.iter().map(|owner| format!("--{owner}")));
         return Err(Failure::misread(format!("--{option} is for {owners}")));
     }
+
     let needed: &[&str] = match action {
         "unfence" if parsed.has("mirror") => {
             return Err(Failure::misread("--unfence is for the whole cluster"));
@@ -112,8 +114,9 @@ fn action_of(parsed: &Parsed) -> Result<&'static str, Failure> {
     }
 }
 
+/// Runs the action that the command line asks for.
 async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let action = action_of(parsed)?;
+    let action = parse_action(parsed)?;
     let name = parsed.value("mirror").unwrap_or_default();
     let done = match action {
         "list" | "describe" => return show(parsed, cluster).await,
@@ -165,22 +168,23 @@ fn print(parsed: &Parsed, json: &Value, text: &str) {
     if parsed.has("json") { say(&format!("{json}\n")) } else { say(text) }
 }
 
-/// The properties of the file that an option names; none without the option.
+/// Reads the properties of the file that `option` names. They are empty without the option, except
+/// that `--source-profile` stands in for `--source-config`.
 pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Failure> {
     let Some(path) = parsed.value(option) else {
-        let profile = parsed
-            .value("source-profile")
-            .filter(|_| option == "source-config")
-            .map(Profile::load)
-            .transpose()
-            .map_err(Failure::misread)?;
-        return Ok(profile.map(|it| it.properties).unwrap_or_default());
+        if option == "source-config"
+            && let Some(name) = parsed.value("source-profile")
+        {
+            return Ok(Profile::load(name).map_err(Failure::misread)?.properties);
+        }
+        return Ok(Properties::new());
     };
     tool::properties_of(path).map_err(|thrown| {
         Failure::misread(format!("the file of --{option} cannot be read: {}", thrown.message))
     })
 }
 
+/// The settings that `--alter` sets, and with `None` those that it deletes.
 fn changes(parsed: &Parsed) -> Result<BTreeMap<String, Option<String>>, Failure> {
     let set = properties(parsed, "mirror-config")?.into_iter();
     let mut changes = set.map(|(key, value)| (key, Some(value))).collect_map();
@@ -200,7 +204,8 @@ fn changes(parsed: &Parsed) -> Result<BTreeMap<String, Option<String>>, Failure>
 pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Failure> {
     let began = Instant::now();
     loop {
-        if let Some(link) = mirrors::list(cluster).await?.into_iter().find(|it| it.name == name) {
+        if let Some(link) = mirrors::list(cluster).await?.into_iter().find(|link| link.name == name)
+        {
             return Ok(link);
         }
         if began.elapsed() >= SPREAD_MAX {
@@ -219,19 +224,21 @@ pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
             link.name
         )));
     }
+
     if parsed.has("source-profile") && parsed.has("source-config") {
         return Err(Failure::misread("--source-profile and --source-config exclude each other"));
     }
     let properties = properties(parsed, "source-config")?;
     let protocol = link.protocol();
-    let of_profile =
-        tool::property(&properties, BOOTSTRAP).filter(|_| parsed.has("source-profile"));
-    let server = parsed.value("source-server").or(of_profile);
+    let profile_server =
+        if parsed.has("source-profile") { tool::property(&properties, BOOTSTRAP) } else { None };
+    let server = parsed.value("source-server").or(profile_server);
     if protocol != "PLAINTEXT" && server.is_none() && !parsed.has("source-config") {
         return Err(Failure::misread(format!(
             "this command asks the source itself, which uses {protocol}: give --source-config or --source-profile"
         )));
     }
+
     let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
     let cluster = tool::cluster(server, &properties, "adminclient-2")
         .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
@@ -252,10 +259,12 @@ struct Choice {
 }
 
 impl Choice {
-    fn of(parsed: &Parsed) -> Result<Self, Failure> {
+    fn parse(parsed: &Parsed) -> Result<Self, Failure> {
         let list = |option: &str| {
-            let given = parsed.has(option).then(|| parsed.values(option).join(","));
-            let list = given.as_deref().map(IncludeList::new).transpose();
+            if !parsed.has(option) {
+                return Ok(None);
+            }
+            let list = IncludeList::new(&parsed.values(option).join(",")).map(Some);
             list.map_err(|thrown| Failure::misread(format!("--{option}: {}", thrown.message)))
         };
         let names = start::plain_names(&parsed.values("topics").join(","));
@@ -271,13 +280,14 @@ impl Choice {
     }
 }
 
-/// The topics among `all` that the command line selects.
-fn chosen(parsed: &Parsed, all: Vec<Described>) -> Result<Vec<Described>, Failure> {
-    let (choice, mut chosen) = (Choice::of(parsed)?, Vec::new());
-    for one in all {
-        let is_of_link = parsed.value("mirror").is_none_or(|name| name == one.mirror.link);
-        if is_of_link && choice.has(&one.topic)? {
-            chosen.push(one);
+/// The topics among `topics` that the command line selects.
+fn chosen(parsed: &Parsed, topics: Vec<Described>) -> Result<Vec<Described>, Failure> {
+    let choice = Choice::parse(parsed)?;
+    let mut chosen = Vec::new();
+    for described in topics {
+        let is_of_link = parsed.value("mirror").is_none_or(|name| name == described.mirror.link);
+        if is_of_link && choice.has(&described.topic)? {
+            chosen.push(described);
         }
     }
     Ok(chosen)
@@ -287,6 +297,7 @@ async fn link_sync(cluster: &mut Cluster, link: &str) -> report::SyncReport {
     mirrors::copier_status(cluster, link).await.map_err(|error| error.to_string())
 }
 
+/// Prints the output of `--list` or `--describe`.
 async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let links = match parsed.value("mirror") {
         Some(name) => vec![link(cluster, name).await?],
@@ -297,31 +308,32 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         print(parsed, &report::list_json(&links, &topics), &report::list(&links, &topics));
         return Ok(0);
     }
+
     let topics = chosen(parsed, mirrors::describe(cluster, None).await?)?;
     let mut json = Vec::new();
     let mut texts = Vec::new();
     for link in &links {
-        let own: Vec<_> = topics.iter().filter(|one| one.mirror.link == link.name).collect();
+        let link_topics: Vec<_> =
+            topics.iter().filter(|described| described.mirror.link == link.name).collect();
         let link_sync = link_sync(cluster, &link.name).await;
-        json.push(report::json(link, &link_sync, &own));
-        texts.push(report::text(link, &link_sync, &own));
+        json.push(report::json(link, &link_sync, &link_topics));
+        texts.push(report::text(link, &link_sync, &link_topics));
     }
+
     let moved_to =
         questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().side.moved_to;
-    texts.extend(
-        moved_to
-            .iter()
-            .map(|link| format!("This cluster sends its clients on to the source of '{link}'.\n")),
-    );
     let mut json = json!({"mirrors": json});
-    moved_to.into_iter().for_each(|link| json["clients_sent_to"] = link.into());
+    if let Some(link) = moved_to {
+        texts.push(format!("This cluster sends its clients on to the source of '{link}'.\n"));
+        json["clients_sent_to"] = link.into();
+    }
     print(parsed, &json, &texts.join("\n"));
     Ok(0)
 }
 
 /// Requests a change of each topic, continuing after refusals. Returns the topics that were changed.
 async fn change_each(cluster: &mut Cluster, topics: &[Described], action: Action) -> Vec<String> {
-    let names: Vec<_> = topics.iter().map(|one| one.topic.clone()).collect();
+    let names: Vec<_> = topics.iter().map(|described| described.topic.clone()).collect();
     let results = many::change(cluster, &names, action).await;
     accepted(names, &results)
 }
@@ -342,13 +354,14 @@ fn accepted(mut topics: Vec<String>, results: &many::Results) -> Vec<String> {
 async fn live_topics(parsed: &Parsed, cluster: &mut Cluster) -> Result<Vec<Described>, Failure> {
     let name = link(cluster, parsed.value("mirror").unwrap_or_default()).await?.name;
     let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
-    topics.retain(|one| one.mirror.phase != Phase::Stopped);
+    topics.retain(|described| described.mirror.phase != Phase::Stopped);
     if topics.is_empty() {
         return Err(Failure::new(format!("cluster mirror '{name}' mirrors no such topic")));
     }
     Ok(topics)
 }
 
+/// Pauses or resumes the selected topics. `done` is the word for the output.
 async fn change(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -367,16 +380,18 @@ async fn change(
 pub(super) async fn problems(cluster: &mut Cluster) -> Vec<String> {
     let end = tokio::time::Instant::now() + PROBLEMS_MAX;
     let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
-    let is_live = |one: &Described| {
-        one.mirror.phase != Phase::Stopped || one.mirror.handover == Some(Handover::FenceDue)
+    let is_live = |described: &Described| {
+        described.mirror.phase != Phase::Stopped
+            || described.mirror.handover == Some(Handover::FenceDue)
     };
     if !stored.iter().any(is_live) {
         return Vec::new();
     }
+
     let topics = mirrors::describe(cluster, None).await.unwrap_or(stored);
     let mut lines: Vec<_> = topics.iter().filter_map(report::problem_line).collect();
-    let live = topics.iter().filter(|one| is_live(one));
-    let links: BTreeSet<_> = live.map(|one| one.mirror.link.as_str()).collect();
+    let live = topics.iter().filter(|described| is_live(described));
+    let links: BTreeSet<_> = live.map(|described| described.mirror.link.as_str()).collect();
     for link in links {
         let asking = Box::pin(mirrors::copier_status(cluster, link));
         lines.extend(match tokio::time::timeout_at(end, asking).await {

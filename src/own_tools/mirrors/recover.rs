@@ -10,26 +10,30 @@ use vltava_client::mirrors::{self, Action};
 use vltava_protocol::mirrors::state::Described;
 use vltava_tools::argparse::Parsed;
 
+/// Prints what a recovery would truncate, and retries the failed partitions of the selected topics.
+/// Records are truncated only with `--truncate`.
 pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let may_cut = parsed.has("truncate");
+    let may_truncate = parsed.has("truncate");
     let is_dry = parsed.has("dry-run");
     let topics = live_topics(parsed, cluster).await?;
-    let (cuts, is_whole) = cuts_of(cluster, &topics).await;
-    let is_cut = may_cut && !is_dry;
+    let (cuts, are_cuts_known) = preview_cuts(cluster, &topics).await;
+    let truncates = may_truncate && !is_dry;
     if !parsed.has("json") {
-        say(&loss::of_recovery(&cuts, is_cut));
+        say(&loss::recovery_text(&cuts, truncates));
     }
-    let action = if may_cut { Action::RecoverAndTruncate } else { Action::Recover };
+
+    let action = if may_truncate { Action::RecoverAndTruncate } else { Action::Recover };
     if is_dry {
-        let names = Vec::from_iter(topics.iter().map(|one| one.topic.clone()));
+        let names = Vec::from_iter(topics.iter().map(|described| described.topic.clone()));
         let results = mirrors::many::rehearse(cluster, &names, action).await;
         let is_accepted = accepted(names, &results).len() == topics.len();
         let json = json!({"retried": [], "truncated": false, "cuts": cuts});
         print(parsed, &json, "this is a dry run: nothing is retried or truncated\n");
-        return Ok(if is_whole && is_accepted { 0 } else { FAILED });
+        return Ok(if are_cuts_known && is_accepted { 0 } else { FAILED });
     }
+
     let retried = change_each(cluster, &topics, action).await;
-    let truncated = is_cut && cuts.iter().any(|cut| retried.contains(&cut.topic));
+    let truncated = truncates && cuts.iter().any(|cut| retried.contains(&cut.topic));
     let lines: Vec<_> = retried.iter().map(|topic| format!("retried {topic}\n")).collect();
     let json = json!({"retried": retried, "truncated": truncated, "cuts": cuts});
     print(parsed, &json, &lines.concat());
@@ -37,20 +41,20 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
 }
 
 /// The truncations needed to recover the topics, and whether all are known. A missing leader blocks no other topic.
-async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
+async fn preview_cuts(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
     let mut cuts = Vec::new();
-    let mut is_whole = true;
+    let mut are_all_known = true;
     for Described { topic, partitions, .. } in topics {
         if partitions.iter().all(|status| status.stored.keep.or(status.stored.proposed).is_none()) {
             continue;
         }
         match mirrors::preview_recovery(cluster, topic).await {
-            Ok(lost) => cuts.extend(Cut::all(topic, lost)),
+            Ok(lost) => cuts.extend(Cut::from_preview(topic, lost)),
             Err(error) => {
                 complain(&format!("{topic}: the records to truncate cannot be counted: {error}\n"));
-                is_whole = false;
+                are_all_known = false;
             }
         }
     }
-    (cuts, is_whole)
+    (cuts, are_all_known)
 }

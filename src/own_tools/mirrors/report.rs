@@ -8,7 +8,7 @@ use crate::units;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, is_secret};
 use vltava_protocol::mirrors::link_sync::SyncStatus;
-use vltava_protocol::mirrors::state::{Aside, Described, Handover, Phase, State, Status};
+use vltava_protocol::mirrors::state::{Aside, Described, Handover, Mirror, Phase, State, Status};
 use vltava_protocol::types::Millis;
 use vltava_tools::tool;
 
@@ -51,9 +51,10 @@ pub(crate) fn problem(status: &Status) -> Option<&str> {
 
 /// The numbers of a link's topics that are mirrored, and that are stopped.
 fn counts(link: &Link, topics: &[Described]) -> (usize, usize) {
-    let own = || topics.iter().filter(|one| one.mirror.link == link.name);
-    let stopped = own().filter(|one| one.mirror.phase == Phase::Stopped).count();
-    (own().count() - stopped, stopped)
+    let link_topics = || topics.iter().filter(|described| described.mirror.link == link.name);
+    let stopped =
+        link_topics().filter(|described| described.mirror.phase == Phase::Stopped).count();
+    (link_topics().count() - stopped, stopped)
 }
 
 pub(super) fn list(links: &[Link], topics: &[Described]) -> String {
@@ -67,17 +68,20 @@ pub(super) fn list(links: &[Link], topics: &[Described]) -> String {
 }
 
 pub(super) fn list_json(links: &[Link], topics: &[Described]) -> Value {
-    let one = |link: &Link| {
+    let link_json = |link: &Link| {
         let (mirrored, stopped) = counts(link, topics);
         json!({"name": link.name, "source": link.get(BOOTSTRAP), "mirrored": mirrored, "stopped": stopped})
     };
-    json!({"mirrors": links.iter().map(one).collect::<Vec<_>>()})
+    json!({"mirrors": links.iter().map(link_json).collect::<Vec<_>>()})
 }
 
 /// A link's settings; secrets have no value.
 fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
-    let all = link.settings.iter();
-    all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str())))
+    link.settings
+        .iter()
+        .map(|(key, value)| {
+            (key.as_str(), if is_secret(key) { None } else { Some(value.as_str()) })
+        })
         .collect_map()
 }
 
@@ -97,13 +101,13 @@ fn sync_json(link_sync: &SyncReport) -> Value {
         Err(why) => return json!({"error": why}),
     };
     let mut parts = BTreeMap::new();
-    for (part, it) in &status.parts {
+    for (part, outcome) in &status.parts {
         let outcome = json!({
-            "at": it.at,
-            "seen": it.seen,
-            "copied": it.copied,
-            "skipped": it.skipped,
-            "problem": it.problem,
+            "at": outcome.at,
+            "seen": outcome.seen,
+            "copied": outcome.copied,
+            "skipped": outcome.skipped,
+            "problem": outcome.problem,
         });
         parts.insert(part.name(), outcome);
     }
@@ -117,19 +121,10 @@ pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
         text.push_str(&format!("  {key}={}\n", value.unwrap_or("(hidden)")));
     }
     text.push_str(&sync_text(link_sync));
+
     let mut rows = Vec::new();
     for Described { topic, mirror, partitions } in topics.iter().copied() {
         rows.extend(partitions.iter().map(|status| {
-            let note = match (&status.stored.stop, status.leader) {
-                (Some(stop), _) if mirror.phase == Phase::Stopped => {
-                    let how = if mirror.is_in_order { "stopped gracefully" } else { "failed over" };
-                    let writers =
-                        mirror.handover.map(|_| format!("; writes go to {}", mirror.writers()));
-                    format!("{how} at offset {}{}", stop.at.offset, writers.unwrap_or_default())
-                }
-                (_, None) => problem(status).unwrap_or("its leader does not answer").to_owned(),
-                _ => problem(status).unwrap_or_default().to_owned(),
-            };
             vec![
                 topic.clone(),
                 status.partition.to_string(),
@@ -138,13 +133,14 @@ pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
                 cell(status.lag()),
                 status.lag_ms.map_or("-".to_owned(), units::span),
                 status.state(mirror.phase).name().to_owned(),
-                note,
+                note(mirror, status),
             ]
         }));
     }
     if rows.is_empty() {
         return format!("{text}\nno topics\n");
     }
+
     let heads = [
         "TOPIC",
         "PARTITION",
@@ -159,10 +155,28 @@ pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
     format!("{text}\n{}{aside}", columns(&heads, &rows))
 }
 
+/// The column NOTE of a partition: how it was stopped, or else what is wrong with it.
+fn note(mirror: &Mirror, status: &Status) -> String {
+    if let Some(stop) = &status.stored.stop
+        && mirror.phase == Phase::Stopped
+    {
+        let how = if mirror.is_in_order { "stopped gracefully" } else { "failed over" };
+        let writers = if mirror.handover.is_some() {
+            format!("; writes go to {}", mirror.writers())
+        } else {
+            String::new()
+        };
+        return format!("{how} at offset {}{writers}", stop.at.offset);
+    }
+    let fallback = if status.leader.is_none() { "its leader does not answer" } else { "" };
+    problem(status).unwrap_or(fallback).to_owned()
+}
+
 /// For each partition truncated in the last day, a line with the broker and path that hold the removed records.
 fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
     described.partitions.iter().filter_map(|status| {
-        let (topic, Aside { broker, path, .. }) = (&described.topic, status.stored.aside.as_ref()?);
+        let topic = &described.topic;
+        let Aside { broker, path, .. } = status.stored.aside.as_ref()?;
         Some(format!(
             "{topic}-{}: the truncated records are on broker {broker} in {path}\n",
             status.partition
@@ -214,7 +228,9 @@ pub(super) fn sync_problem(link: &str, status: &SyncStatus) -> Option<String> {
 pub(super) fn problem_line(described: &Described) -> Option<String> {
     let Described { topic, mirror, partitions } = described;
     let place = |status: &Status| format!("{topic}-{} from {}", status.partition, mirror.link);
-    if let Some(failed) = partitions.iter().find(|it| it.state(mirror.phase) == State::Failed) {
+    if let Some(failed) =
+        partitions.iter().find(|status| status.state(mirror.phase) == State::Failed)
+    {
         return Some(format!("{} has failed: {}", place(failed), problem(failed)?));
     }
     let last = partitions.iter().max_by_key(|status| status.lag_ms)?;

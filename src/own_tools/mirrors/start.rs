@@ -16,6 +16,8 @@ use vltava_protocol::mirrors::questions::TopicsQuestion;
 use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_tools::argparse::Parsed;
 
+/// Starts to mirror the selected topics over the link `name`. If a topic that exists here would lose
+/// records, nothing is started without `--truncate`.
 pub(super) async fn start(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -25,40 +27,56 @@ pub(super) async fn start(
     let factor = factor.map_err(|_| Failure::misread("--replication-factor is too large"))?;
     let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
     let link = super::link(cluster, name).await?;
-    let wanted = wanted(parsed, cluster, &link).await?;
+    let wanted = source_topics(parsed, cluster, &link).await?;
     if let Some(topic) = parsed.value("as") {
-        return start_as(parsed, cluster, (&wanted, topic), options).await;
+        return start_as(parsed, cluster, &wanted, topic, options).await;
     }
-    let known = mirrors::stored(cluster, None).await?;
-    let here = BTreeMap::from_iter(
-        running(&known, name).map(|it| (it.mirror.name_at_source(&it.topic), &it.topic)),
-    );
-    let wanted = wanted
+
+    // Find each topic's name in this cluster, and skip the topics that are mirrored already.
+    let stored = mirrors::stored(cluster, None).await?;
+    let local_names =
+        BTreeMap::from_iter(running(&stored, name).map(|described| {
+            (described.mirror.name_at_source(&described.topic), &described.topic)
+        }));
+    let mirrored: BTreeSet<_> = running(&stored, name).map(|described| &described.topic).collect();
+    let (skipped, topics): (Vec<_>, Vec<_>) = wanted
         .iter()
-        .map(|topic| here.get(&**topic).map_or_else(|| link.name_here(topic), |it| (*it).clone()));
-    let known: BTreeSet<_> = running(&known, name).map(|one| &one.topic).collect();
-    let (skipped, topics): (Vec<_>, Vec<_>) = wanted.partition(|topic| known.contains(topic));
+        .map(|topic| match local_names.get(topic.as_str()) {
+            Some(&local_name) => local_name.clone(),
+            None => link.name_here(topic),
+        })
+        .partition(|topic| mirrored.contains(topic));
+
+    // Ask what the topics that exist here would lose.
     let listed = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
     let is_missing = |code: i16| code == ErrorCode::UnknownTopicOrPartition.code();
-    let missing: BTreeSet<_> =
-        listed.filter(|it| is_missing(it.error_code)).filter_map(|it| it.name).collect();
-    let existing: Vec<_> = topics.iter().filter(|it| !missing.contains(*it)).cloned().collect();
+    let missing: BTreeSet<_> = listed
+        .filter(|topic| is_missing(topic.error_code))
+        .filter_map(|topic| topic.name)
+        .collect();
+    let existing: Vec<_> =
+        topics.iter().filter(|topic| !missing.contains(*topic)).cloned().collect();
     let mut cuts = Vec::new();
-    for (topic, lost) in
-        once_known(cluster, async |it| many::preview(it, name, &existing).await).await?
+    for (topic, lost) in retry_while_link_is_unknown(cluster, async |cluster| {
+        many::preview(cluster, name, &existing).await
+    })
+    .await?
     {
         let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
-        cuts.extend(Cut::all(&topic, lost));
+        cuts.extend(Cut::from_preview(&topic, lost));
     }
+
     let is_allowed = cuts.is_empty() || options.truncate;
     let mut started = Vec::new();
     if is_allowed {
-        let starting = async |it: &mut Cluster| Ok(many::start(it, name, &topics, options).await);
-        started = accepted(topics.clone(), &once_known(cluster, starting).await?);
+        let starting =
+            async |cluster: &mut Cluster| Ok(many::start(cluster, name, &topics, options).await);
+        started = accepted(topics.clone(), &retry_while_link_is_unknown(cluster, starting).await?);
         cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
         await_leaders(cluster, name, &started).await;
     }
-    let mut text = loss::cuts(&cuts, is_allowed);
+
+    let mut text = loss::start_text(&cuts, is_allowed);
     text.extend(skipped.iter().map(|topic| format!("{topic} is mirrored already\n")));
     text.extend(started.iter().map(|topic| format!("started {topic}\n")));
     let truncated = is_allowed && !cuts.is_empty();
@@ -68,21 +86,24 @@ pub(super) async fn start(
     Ok(if started.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// Starts one topic of the source under a chosen name. It truncates nothing.
+/// Starts the one topic of the source in `wanted` under the name `topic`. It truncates nothing.
 async fn start_as(
     parsed: &Parsed,
     cluster: &mut Cluster,
-    (wanted, topic): (&[String], &str),
+    wanted: &[String],
+    topic: &str,
     options: Start,
 ) -> Result<i32, Failure> {
-    let ([source], false) = (wanted, options.truncate) else {
-        return Err(Failure::misread("--as is for one topic, and without --truncate"));
+    let source = match wanted {
+        [source] if !options.truncate => source,
+        _ => return Err(Failure::misread("--as is for one topic, and without --truncate")),
     };
     let link = parsed.value("mirror").unwrap_or_default();
     let is_repeated = running(&mirrors::stored(cluster, Some(topic)).await?, link).next().is_some();
     if !is_repeated && vltava_client::admin::topics::find(cluster, topic).await.is_ok() {
         return Err(Failure::new(format!("the topic {topic} exists: --as needs a new name")));
     }
+
     mirrors::start_as(cluster, link, [source, topic], options).await?;
     await_leaders(cluster, link, &[topic.to_owned()]).await;
     print(
@@ -94,33 +115,36 @@ async fn start_as(
 }
 
 /// The topics that `link` mirrors now.
-fn running<'a>(all: &'a [Described], link: &str) -> impl Iterator<Item = &'a Described> {
-    all.iter().filter(move |one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
+fn running<'a>(topics: &'a [Described], link: &str) -> impl Iterator<Item = &'a Described> {
+    topics.iter().filter(move |described| {
+        described.mirror.link == link && described.mirror.phase != Phase::Stopped
+    })
 }
 
 /// The topic names in a list, if it has no regular expression. A dot is taken literally.
 pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
     let is_plain = |name: &str| {
-        !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
+        !name.is_empty()
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
     };
     list.split(',').map(str::trim).map(|name| is_plain(name).then(|| name.to_owned())).collect()
 }
 
-/// The topics to start, in the order of their names.
-async fn wanted(
+/// Returns the source's names of the topics to start, sorted. A pattern is matched against the list
+/// of the source's topics.
+async fn source_topics(
     parsed: &Parsed,
     cluster: &mut Cluster,
     link: &Link,
 ) -> Result<Vec<String>, Failure> {
-    let (choice, mut wanted) = (Choice::of(parsed)?, Vec::new());
+    let choice = Choice::parse(parsed)?;
+    let names_source = ["source-server", "source-config", "source-profile"]
+        .iter()
+        .any(|option| parsed.has(option));
     let names = match plain_names(&parsed.values("topics").join(",")) {
         Some(names) => names,
         // Only the brokers have the link's login, and perhaps only they reach the source.
-        None if link.protocol() != "PLAINTEXT"
-            && !["source-server", "source-config", "source-profile"]
-                .iter()
-                .any(|it| parsed.has(it)) =>
-        {
+        None if link.protocol() != "PLAINTEXT" && !names_source => {
             let answer =
                 mirrors::questions::ask(cluster, &TopicsQuestion(link.name.clone())).await?;
             answer.topics.into_iter().filter(|name| !is_private(name)).collect()
@@ -134,6 +158,8 @@ async fn wanted(
             names.filter(|name| !is_private(name)).collect()
         }
     };
+
+    let mut wanted = Vec::new();
     for name in names {
         if choice.has(&name)? {
             wanted.push(name);
@@ -143,7 +169,7 @@ async fn wanted(
 }
 
 /// Repeats a request while its broker may not have heard of a new link yet.
-async fn once_known<T>(
+async fn retry_while_link_is_unknown<T>(
     cluster: &mut Cluster,
     ask: impl AsyncFn(&mut Cluster) -> Result<many::Results<T>, ClientError>,
 ) -> Result<many::Results<T>, ClientError> {
@@ -162,9 +188,11 @@ async fn once_known<T>(
 async fn await_leaders(cluster: &mut Cluster, link: &str, topics: &[String]) {
     let began = Instant::now();
     while began.elapsed() < SPREAD_MAX {
-        let all = mirrors::describe(cluster, None).await.unwrap_or_default();
-        let is_led = |one: &&Described| one.partitions.iter().all(|it| it.leader.is_some());
-        let led: BTreeSet<_> = running(&all, link).filter(is_led).map(|one| &one.topic).collect();
+        let described = mirrors::describe(cluster, None).await.unwrap_or_default();
+        let is_led =
+            |topic: &&Described| topic.partitions.iter().all(|status| status.leader.is_some());
+        let led: BTreeSet<_> =
+            running(&described, link).filter(is_led).map(|topic| &topic.topic).collect();
         if topics.iter().all(|topic| led.contains(topic)) {
             return;
         }

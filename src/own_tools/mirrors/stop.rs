@@ -17,6 +17,8 @@ const TIMEOUT_SECONDS: u64 = 120;
 /// The interval between progress messages about the partitions that hold up a mirror's stop.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
+/// Stops the selected mirrors of the link `name`, waits until the topics accept writes, and prints
+/// what was lost. A graceful stop fails unless the source has confirmed that nothing was.
 pub(super) async fn stop(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -28,13 +30,17 @@ pub(super) async fn stop(
     if topics.is_empty() {
         return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
     }
-    let action = match (parsed.has("now"), parsed.has("no-fence")) {
-        (false, _) => Action::Stop,
-        (true, false) => Action::StopNow,
-        (true, true) => Action::Detach,
+
+    let action = if !parsed.has("now") {
+        Action::Stop
+    } else if parsed.has("no-fence") {
+        Action::Detach
+    } else {
+        Action::StopNow
     };
-    let running =
-        topics.iter().filter(|it| !matches!(it.mirror.phase, Phase::Sealing | Phase::Stopped));
+    let running = topics
+        .iter()
+        .filter(|described| !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped));
     let masked: String = running.filter_map(loss::masked_line).collect();
     if action == Action::Stop && !masked.is_empty() && !link.is_on(ACCEPT_MASKED) {
         return Err(Failure::new(format!(
@@ -42,11 +48,13 @@ pub(super) async fn stop(
              /tags/TAG/TOPIC at the source and mirror these topics again, or set {ACCEPT_MASKED}=true with --alter"
         )));
     }
+
     let asked = change_each(cluster, &topics, action).await;
     let seen = follow(cluster, &asked.into_iter().collect(), Duration::from_secs(seconds)).await?;
     let (stopped, waiting): (Vec<_>, Vec<_>) = seen.into_iter().partition(loss::is_writable);
     print(parsed, &loss::json(&stopped), &loss::text(&stopped));
     warn_of_denials(cluster, &stopped).await;
+
     if !waiting.is_empty() && waiting.iter().all(has_failed) {
         return Err(Failure::new(format!(
             "these topics cannot stop gracefully:\n{}the stop continues after --recover; --resume cancels it, --stop \
@@ -84,19 +92,21 @@ async fn warn_of_denials(cluster: &mut Cluster, stopped: &[Described]) {
         let [kind, pattern, operation, effect] =
             spelled(acl.codes()).map(Option::unwrap_or_default);
         let name = acl.resource_name.as_str();
-        let covers = |one: &&Described| {
+        let covers = |described: &&Described| {
             if pattern == "Prefixed" {
-                one.topic.starts_with(name)
+                described.topic.starts_with(name)
             } else {
-                name == "*" || one.topic == name
+                name == "*" || described.topic == name
             }
         };
-        if (kind, effect) == ("Topic", "Deny")
+
+        if kind == "Topic"
+            && effect == "Deny"
             && matches!(operation, "Write" | "All")
-            && let Some(one) = stopped.iter().find(covers)
+            && let Some(described) = stopped.iter().find(covers)
         {
             let user = &acl.principal;
-            let topic = &one.topic;
+            let topic = &described.topic;
             complain(&format!(
                 "warning: an ACL on '{name}' denies {user} to write to {topic}. If it was meant for the source, delete the link, and then the ACL\n"
             ));
@@ -110,30 +120,36 @@ fn has_failed(topic: &Described) -> bool {
         && topic.partitions.iter().any(|status| status.state(Phase::Draining) == State::Failed)
 }
 
-/// The state of the topics when each is writable or has failed, or when the time is over.
+/// Polls until each of `topics` is writable or has failed, or until `timeout`, and returns their state.
+/// Meanwhile it prints what it waits for.
 async fn follow(
     cluster: &mut Cluster,
     topics: &BTreeSet<String>,
     timeout: Duration,
 ) -> Result<Vec<Described>, Failure> {
     let began = Instant::now();
-    let mut told = Instant::now();
+    let mut last_report = Instant::now();
     loop {
         // One broker knows all mirror phases, so all brokers are asked only when there is something to print.
         let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
-        let mut asked = stored.iter().filter(|one| topics.contains(&one.topic));
-        let may_end = asked.all(|one| one.mirror.phase == Phase::Stopped || has_failed(one));
+        let mut asked = stored.iter().filter(|described| topics.contains(&described.topic));
+        let may_end = asked
+            .all(|described| described.mirror.phase == Phase::Stopped || has_failed(described));
         let is_late = began.elapsed() >= timeout;
-        let is_due = told.elapsed() >= TELL_EVERY;
-        if may_end || is_late || is_due {
+        let is_report_due = last_report.elapsed() >= TELL_EVERY;
+        if may_end || is_late || is_report_due {
             match mirrors::describe(cluster, None).await {
                 Ok(mut seen) => {
-                    seen.retain(|one| topics.contains(&one.topic));
-                    if is_late || seen.iter().all(|one| loss::is_writable(one) || has_failed(one)) {
+                    seen.retain(|described| topics.contains(&described.topic));
+                    if is_late
+                        || seen
+                            .iter()
+                            .all(|described| loss::is_writable(described) || has_failed(described))
+                    {
                         return Ok(seen);
                     }
-                    if is_due && !loss::waits(&seen).is_empty() {
-                        told = Instant::now();
+                    if is_report_due && !loss::waits(&seen).is_empty() {
+                        last_report = Instant::now();
                         complain(&format!("waiting for:\n{}", loss::waits(&seen)));
                     }
                 }

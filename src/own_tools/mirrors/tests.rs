@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{TOOL, action_of, chosen, loss, report, start};
+use super::{TOOL, chosen, loss, parse_action, report, start};
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Phase, Point, Status, Stop};
@@ -42,7 +42,7 @@ fn parsed(line: &str) -> Parsed {
 
 #[test]
 fn options_must_fit_the_action() {
-    let action = |line: &str| action_of(&parsed(line)).map_err(|failure| failure.why);
+    let action = |line: &str| parse_action(&parsed(line)).map_err(|failure| failure.why);
     assert_eq!(action("--stop --mirror m --now"), Ok("stop"));
     assert_eq!(action("--alter --mirror m --delete-config k"), Ok("alter"));
     assert_eq!(action("--start --mirror m"), Err("--start needs --topics".to_owned()));
@@ -139,22 +139,25 @@ fn texts_from_the_source_cannot_control_the_terminal() {
 #[test]
 fn a_recovery_names_its_truncations() {
     assert_eq!(
-        action_of(&parsed("--recover --mirror m --truncate --dry-run")).ok(),
+        parse_action(&parsed("--recover --mirror m --truncate --dry-run")).ok(),
         Some("recover")
     );
-    assert!(action_of(&parsed("--delete --mirror m --dry-run")).is_err());
+    assert!(parse_action(&parsed("--delete --mirror m --dry-run")).is_err());
     let tail = Loss { tail: 3, ..Loss::default() };
-    let both = loss::cuts(&loss::Cut::all("t", [(0, Loss { head: 1, ..tail })].into()), false);
+    let both = loss::start_text(
+        &loss::Cut::from_preview("t", [(0, Loss { head: 1, ..tail })].into()),
+        false,
+    );
     assert!(
         both.starts_with("t-0 would lose its first 1 record and its last 3 records,"),
         "{both}"
     );
-    let cuts = loss::Cut::all("t", [(0, Loss::default()), (1, tail)].into());
-    let done = loss::of_recovery(&cuts, true);
-    let shown = loss::of_recovery(&cuts, false);
+    let cuts = loss::Cut::from_preview("t", [(0, Loss::default()), (1, tail)].into());
+    let done = loss::recovery_text(&cuts, true);
+    let shown = loss::recovery_text(&cuts, false);
     assert!(done.starts_with("t-1 loses its last 3 records, which the source lacks\n"), "{done}");
     assert!(shown.starts_with("t-1 would lose") && shown.contains("--truncate"), "{shown}");
-    assert_eq!(loss::of_recovery(&[], false), "");
+    assert_eq!(loss::recovery_text(&[], false), "");
 }
 
 #[test]

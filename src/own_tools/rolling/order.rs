@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_planner::layout::{Broker, Layout};
 use vltava_protocol::types::NodeId;
 
+/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) id: NodeId,
@@ -28,11 +29,13 @@ pub(super) fn members(
         votes: layout.voters.contains_key(id),
     };
     let mut members: Vec<_> = layout.brokers.iter().map(broker).collect();
-    let alone = layout.voters.keys().filter(|id| !layout.brokers.contains_key(id));
-    members.extend(alone.map(|id| {
+
+    let only_controllers = layout.voters.keys().filter(|id| !layout.brokers.contains_key(id));
+    members.extend(only_controllers.map(|id| {
         let (host, address) = controllers.get(id).cloned().unwrap_or_default();
         Member { id: *id, host, controller: Some(address), votes: true }
     }));
+
     // Kafka 3.9 names no fenced broker: only its replicas show that it exists.
     let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
     let is_unnamed = |id: &&NodeId| members.iter().all(|member| member.id != **id);

@@ -11,7 +11,6 @@ use crate::command::{FAILED, Failure, list};
 use crate::units;
 use vltava_operations::health::Seen;
 use vltava_planner::layout::Layout;
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 use vltava_tools::say;
 
@@ -22,12 +21,16 @@ const LISTED_MAX: usize = 5;
 pub(crate) struct Harm(BTreeMap<NodeId, Vec<stopping::Harm>>);
 
 impl Harm {
-    pub(crate) fn of(seen: &Seen, layout: &Layout, members: &[Member]) -> Self {
-        let of = |member: &Member| {
+    /// Works out what stopping each of `members` would break.
+    pub(crate) fn assess(seen: &Seen, layout: &Layout, members: &[Member]) -> Self {
+        let mut by_node = BTreeMap::new();
+        for member in members {
             let harm = stopping::harm(seen, layout, member.id);
-            (!harm.is_empty()).then_some((member.id, harm))
-        };
-        Self(members.iter().filter_map(of).collect_map())
+            if !harm.is_empty() {
+                by_node.insert(member.id, harm);
+            }
+        }
+        Self(by_node)
     }
 
     /// The first reason why harm cannot be ruled out, or why a node may not return.
@@ -42,10 +45,13 @@ impl Harm {
     /// not end cannot be accepted.
     pub(crate) fn refuse_unless(&self, accepted: bool) -> Result<(), Failure> {
         for (id, harm) in &self.0 {
-            if let Some(one) = harm.iter().find(|it| matches!(it, stopping::Harm::NoReturn(..))) {
-                return Err(Failure::new(format!("node {id} must not be stopped: {one}")));
+            if let Some(no_return) =
+                harm.iter().find(|item| matches!(item, stopping::Harm::NoReturn(..)))
+            {
+                return Err(Failure::new(format!("node {id} must not be stopped: {no_return}")));
             }
         }
+
         if self.0.is_empty() || accepted {
             return Ok(());
         }
@@ -72,19 +78,22 @@ pub(crate) fn plan(
     let mut nodes = Vec::new();
     while let Some(index) = order::next(&left, active) {
         let Member { id, host, votes, .. } = left.remove(index);
-        let found = Vec::from_iter(harm.0.get(&id).into_iter().flatten().map(ToString::to_string));
-        nodes.push(json!({"id": id, "host": host, "controller": votes, "harm": found}));
-        let role = match (votes, active == Some(id)) {
-            (_, true) => " (active controller)",
-            (true, _) => " (controller)",
-            _ => "",
+        let lines = Vec::from_iter(harm.0.get(&id).into_iter().flatten().map(ToString::to_string));
+        nodes.push(json!({"id": id, "host": host, "controller": votes, "harm": lines}));
+
+        let role = if active == Some(id) {
+            " (active controller)"
+        } else if votes {
+            " (controller)"
+        } else {
+            ""
         };
         text += &format!("{id}  {host}{role}\n");
-        for line in found.iter().take(LISTED_MAX) {
+        for line in lines.iter().take(LISTED_MAX) {
             text += &format!("    {line}\n");
         }
-        if found.len() > LISTED_MAX {
-            text += &format!("    and {} more: --json has all\n", found.len() - LISTED_MAX);
+        if lines.len() > LISTED_MAX {
+            text += &format!("    and {} more: --json has all\n", lines.len() - LISTED_MAX);
         }
     }
     (text, nodes)
@@ -115,6 +124,7 @@ impl Outcome<'_> {
             say(&format!("{}\n", json!({verb: done, "left": ids, "surprise": surprise})));
             return code;
         }
+
         say(&format!("{verb}: {}\n", if done.is_empty() { "none".to_owned() } else { list(done) }));
         if let Some(why) = surprise {
             say(&format!("stopped: {}\n", why.trim_end()));

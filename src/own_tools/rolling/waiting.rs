@@ -12,9 +12,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The timeout for connecting to a controller, which may be unreachable from other machines.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The fixed wait after the stop command for a node that this tool cannot reach: it may stop a moment later.
-const UNSEEN: Duration = Duration::from_secs(5);
+const UNREACHABLE_WAIT: Duration = Duration::from_secs(5);
 /// How many consecutive checks must show another broker as down before the roll or takeover is aborted.
-const LOOKS: u32 = 3;
+const CONFIRMATIONS: u32 = 3;
 
 /// The connections to a cluster whose nodes go down in turn.
 pub(crate) struct Watcher<'a> {
@@ -95,8 +95,9 @@ impl Watcher<'_> {
         self.cluster.node_ids().await.ok()?;
         let mut member = member.clone();
         if member.controller.is_some() {
-            let mut known = super::controllers(self.cluster).await.unwrap_or_default();
-            member.controller = known.remove(&member.id).map(|(_, at)| at).or(member.controller);
+            let mut controllers = super::controllers(self.cluster).await.unwrap_or_default();
+            member.controller =
+                controllers.remove(&member.id).map(|(_, address)| address).or(member.controller);
         }
         self.connect(&member).await
     }
@@ -110,9 +111,10 @@ impl Watcher<'_> {
         end: Instant,
     ) -> Result<(), String> {
         if !reachable {
-            tokio::time::sleep(UNSEEN).await;
+            tokio::time::sleep(UNREACHABLE_WAIT).await;
+            return Ok(());
         }
-        while reachable && self.reconnect(member).await.is_none() {
+        while self.reconnect(member).await.is_none() {
             if Instant::now() >= end {
                 let seen = health::examine(self.cluster).await;
                 let state = seen.map_or_else(|error| error.to_string(), |seen| seen.text());
@@ -129,19 +131,21 @@ impl Watcher<'_> {
     /// Waits until the node is back and the cluster is healthy. Fails if another broker goes down meanwhile.
     pub(crate) async fn await_back(&mut self, id: NodeId, end: Instant) -> Result<(), String> {
         let began = Instant::now();
-        let mut surprises = 0;
+        let mut checks_with_other_down = 0;
         loop {
             let since = began.elapsed();
-            let (others, why) = match health::examine(self.cluster).await {
-                Ok(seen) if seen.level() == Level::Healthy && is_there(&seen, id, since) => {
+            let (other_down, why) = match health::examine(self.cluster).await {
+                Ok(seen) if seen.level() == Level::Healthy && is_back(&seen, id, since) => {
                     return Ok(());
                 }
-                Ok(seen) => (lost(&seen, id), seen.text()),
+                Ok(seen) => (other_fenced_broker(&seen, id), seen.text()),
                 Err(error) => (None, error.to_string()),
             };
-            surprises = if others.is_some() { surprises + 1 } else { 0 };
-            if let Some(other) = others
-                && surprises >= LOOKS
+
+            checks_with_other_down =
+                if other_down.is_some() { checks_with_other_down + 1 } else { 0 };
+            if let Some(other) = other_down
+                && checks_with_other_down >= CONFIRMATIONS
             {
                 return Err(format!(
                     "broker {other} is gone too, while node {id} restarts:\n{why}"
@@ -155,10 +159,12 @@ impl Watcher<'_> {
     }
 }
 
-/// Whether the node is known, and the active controller has heard from it within the time `since` its restart. A
-/// controller that is down counts as a follower for some seconds, and the restart of the next one would leave no
-/// majority.
-fn is_there(seen: &Seen, id: NodeId, since: Duration) -> bool {
+/// Whether the node is known, and the active controller has heard from it within the time `since` its
+/// restart.
+///
+/// A healthy verdict is not enough: a controller that is down counts as a follower for some seconds,
+/// and restarting the next one then would leave no majority.
+fn is_back(seen: &Seen, id: NodeId, since: Duration) -> bool {
     let is_broker = seen.brokers.iter().any(|broker| broker.broker_id == id);
     let mut voters = seen.quorum.iter().flat_map(|quorum| &quorum.current_voters);
     let is_known = is_broker || voters.any(|voter| voter.replica_id == id);
@@ -167,7 +173,7 @@ fn is_there(seen: &Seen, id: NodeId, since: Duration) -> bool {
 }
 
 /// A broker other than `id` that is not serving, if there is one.
-fn lost(seen: &Seen, id: NodeId) -> Option<NodeId> {
+fn other_fenced_broker(seen: &Seen, id: NodeId) -> Option<NodeId> {
     let others = seen.brokers.iter().filter(|broker| broker.is_fenced && broker.broker_id != id);
     others.map(|broker| broker.broker_id).next()
 }
@@ -260,8 +266,8 @@ mod tests {
         };
         let seen = Seen { quorum: Some(quorum), ..Seen::default() };
         assert_eq!(seen.level(), Level::Healthy, "one second is no silence");
-        assert!(!is_there(&seen, 2, Duration::from_millis(900)), "this was before its restart");
-        assert!(is_there(&seen, 2, Duration::from_millis(1_100)));
-        assert!(!is_there(&seen, 3, Duration::from_secs(9)), "nobody knows it");
+        assert!(!is_back(&seen, 2, Duration::from_millis(900)), "this was before its restart");
+        assert!(is_back(&seen, 2, Duration::from_millis(1_100)));
+        assert!(!is_back(&seen, 3, Duration::from_secs(9)), "nobody knows it");
     }
 }

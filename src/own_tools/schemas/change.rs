@@ -10,14 +10,19 @@ use vltava_schemas::catalog::{Source as _, diff, escaped};
 /// A setting of the registry and of each subject.
 pub(super) struct Setting {
     path: &'static str,
-    /// The setting's JSON field name in a request, and in a response.
-    set: &'static str,
-    got: &'static str,
+    /// The setting's JSON field name in a request.
+    request_field: &'static str,
+    /// The setting's JSON field name in a response.
+    response_field: &'static str,
 }
 
-pub(super) const LEVEL: Setting =
-    Setting { path: "/config", set: "compatibility", got: "compatibilityLevel" };
-pub(super) const MODE: Setting = Setting { path: "/mode", set: "mode", got: "mode" };
+pub(super) const LEVEL: Setting = Setting {
+    path: "/config",
+    request_field: "compatibility",
+    response_field: "compatibilityLevel",
+};
+pub(super) const MODE: Setting =
+    Setting { path: "/mode", request_field: "mode", response_field: "mode" };
 
 /// A reference from `NAME=SUBJECT:VERSION`. A subject may have colons of its own.
 fn reference(text: &str) -> Result<Value, Failure> {
@@ -36,10 +41,14 @@ fn reference(text: &str) -> Result<Value, Failure> {
 impl Run<'_> {
     /// The schema in a file, with its type and references, as the registry's interface describes one.
     pub(super) async fn draft(&self, subject: &str, file: &str) -> Result<Value, Failure> {
-        let references: Result<Vec<_>, _> =
-            self.parsed.values("reference").iter().map(|one| reference(one)).collect();
-        let references = references?;
+        let references = self
+            .parsed
+            .values("reference")
+            .iter()
+            .map(|text| reference(text))
+            .collect::<Result<Vec<_>, _>>()?;
         let text = read(file)?;
+
         let ending = file.rsplit('.').next().unwrap_or_default().to_lowercase();
         let name = match (self.parsed.value("type"), &*ending) {
             (Some(name), _) => name.to_uppercase(),
@@ -83,15 +92,21 @@ impl Run<'_> {
         })
     }
 
+    /// Registers the schema in `file`, and reports its version and id. If the registry refuses it as
+    /// incompatible, reports the reasons.
     pub(super) async fn register(&self, subject: &str, file: &str) -> Result<Outcome, Failure> {
         let draft = self.draft(subject, file).await?;
         let source = &self.catalog.source;
         let path = format!("/subjects/{}", escaped(subject));
         let normalize = self.parsed.has("normalize");
-        let insists =
+        let accept_masks =
             if self.parsed.has("accept-mask-changes") { "&acceptMaskChanges=true" } else { "" };
         let registered = match source
-            .call("POST", &format!("{path}/versions?normalize={normalize}{insists}"), Some(&draft))
+            .call(
+                "POST",
+                &format!("{path}/versions?normalize={normalize}{accept_masks}"),
+                Some(&draft),
+            )
             .await
         {
             Err(refusal) if refusal.status == 409 => {
@@ -101,18 +116,21 @@ impl Run<'_> {
             }
             registered => registered?,
         };
-        let found = match registered["version"] {
+
+        // Some registries answer only with the id, so the version must be looked up.
+        let described = match registered["version"] {
             Value::Null => {
                 source.call("POST", &format!("{path}?normalize={normalize}"), Some(&draft)).await?
             }
             _ => registered,
         };
-        let id = &found["id"];
-        let number = &found["version"];
+        let id = &described["id"];
+        let number = &described["version"];
         let text = format!("{subject}: version {number}, id {id}\n");
         Ok(Outcome::new(json!({"subject": subject, "version": number, "id": id}), text))
     }
 
+    /// Deletes the version `number` of a subject, or all its versions.
     pub(super) async fn delete(
         &self,
         subject: &str,
@@ -126,6 +144,7 @@ impl Run<'_> {
             };
             target.push_str(&format!("/versions/{number}"));
         }
+
         let permanent = self.parsed.has("permanent");
         let numbers = match self
             .catalog
@@ -136,6 +155,7 @@ impl Run<'_> {
             Value::Array(numbers) => numbers,
             number => vec![number],
         };
+
         let how = if permanent { " permanently" } else { "" };
         let noun = if numbers.len() == 1 { "version" } else { "versions" };
         let text = format!("{subject}: deleted{how} {noun} {}\n", command::list(&numbers));
@@ -145,6 +165,8 @@ impl Run<'_> {
         ))
     }
 
+    /// Sets or removes a setting if the options ask for that, and reports the value that then applies
+    /// to `subject`, or to the whole registry.
     pub(super) async fn setting(
         &self,
         setting: &Setting,
@@ -153,29 +175,35 @@ impl Run<'_> {
         let path = format!(
             "{}{}",
             setting.path,
-            subject.map(|one| format!("/{}", escaped(one))).unwrap_or_default()
+            subject.map(|name| format!("/{}", escaped(name))).unwrap_or_default()
         );
         let source = &self.catalog.source;
         if let Some(value) = self.parsed.value("set") {
             let target =
                 format!("{path}{}", if self.parsed.has("force") { "?force=true" } else { "" });
             let value = value.trim().to_uppercase().replace('-', "_");
-            source.call("PUT", &target, Some(&json!({setting.set: value}))).await?;
+            source.call("PUT", &target, Some(&json!({setting.request_field: value}))).await?;
         } else if self.parsed.has("unset") {
             self.unset(setting, &path).await?;
         }
-        let value = self.get(&format!("{path}?defaultToGlobal=true")).await?[setting.got].take();
+
+        let value =
+            self.get(&format!("{path}?defaultToGlobal=true")).await?[setting.response_field].take();
         let text = format!("{}\n", plain(&value));
-        Ok(Outcome::new(json!({"subject": subject, setting.got: value}), text))
+        Ok(Outcome::new(json!({"subject": subject, setting.response_field: value}), text))
     }
 
     async fn unset(&self, setting: &Setting, path: &str) -> Result<(), Failure> {
-        let Some(own) = optional(self.get(path).await)? else { return Ok(()) };
+        let Some(config) = optional(self.get(path).await)? else { return Ok(()) };
         // A DELETE would also remove the other settings, such as an alias or rules.
-        let has_more =
-            own.as_object().is_some_and(|own| own.keys().any(|name| name != setting.got));
+        let has_more = config
+            .as_object()
+            .is_some_and(|fields| fields.keys().any(|name| name != setting.response_field));
         if has_more {
-            self.catalog.source.call("PUT", path, Some(&json!({setting.set: null}))).await?
+            self.catalog
+                .source
+                .call("PUT", path, Some(&json!({setting.request_field: null})))
+                .await?
         } else {
             self.catalog.source.call("DELETE", path, None).await?
         };

@@ -16,17 +16,19 @@ impl Run<'_> {
     pub(super) async fn list(&self, prefix: Option<&str>) -> Result<Outcome, Failure> {
         let prefix = escaped(prefix.unwrap_or(":*:"));
         let deleted = self.parsed.has("deleted");
-        let all = self
-            .all(&format!("/schemas?subjectPrefix={prefix}&latestOnly=true&deleted={deleted}"))
+        let latest = self
+            .get_all(&format!("/schemas?subjectPrefix={prefix}&latestOnly=true&deleted={deleted}"))
             .await?;
-        let summary = |one: &Value| json!({"subject": one["subject"], "schemaType": kind(one), "version": one["version"], "id": one["id"]});
-        let all: Vec<_> = all.iter().map(summary).collect();
-        let row = |one: &Value| {
-            ["subject", "schemaType", "version", "id"].map(|name| plain(&one[name])).to_vec()
+        let summary = |entry: &Value| json!({"subject": entry["subject"], "schemaType": kind(entry), "version": entry["version"], "id": entry["id"]});
+        let summaries: Vec<_> = latest.iter().map(summary).collect();
+        let row = |entry: &Value| {
+            ["subject", "schemaType", "version", "id"].map(|name| plain(&entry[name])).to_vec()
         };
-        let text =
-            table(&["SUBJECT", "TYPE", "VERSION", "ID"], &all.iter().map(row).collect::<Vec<_>>());
-        Ok(Outcome::new(all.into(), text))
+        let text = table(
+            &["SUBJECT", "TYPE", "VERSION", "ID"],
+            &summaries.iter().map(row).collect::<Vec<_>>(),
+        );
+        Ok(Outcome::new(summaries.into(), text))
     }
 
     pub(super) async fn show(
@@ -39,8 +41,11 @@ impl Run<'_> {
 
     pub(super) async fn show_id(&self) -> Result<Outcome, Failure> {
         let text = self.parsed.value("id").unwrap_or_default();
-        let guid =
-            u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| text.len() == 36);
+        let guid = if text.len() == 36 {
+            u128::from_str_radix(&text.replace('-', ""), 16).ok()
+        } else {
+            None
+        };
         let id = text
             .parse()
             .ok()
@@ -51,24 +56,28 @@ impl Run<'_> {
         Ok(shown(self.catalog.described(id, "").await?))
     }
 
+    /// Lists the fields that each version of a topic's schemas masks. The exit code is 1 if the
+    /// registry reports problems.
     pub(super) async fn masks(&self, topic: &str) -> Result<Outcome, Failure> {
         let json = self.get(&format!("/masks/{}", escaped(topic))).await?;
         let texts = |list: &Value| Vec::from_iter(list.as_array().into_iter().flatten().map(plain));
-        let row = |one: &Value| {
-            let mut fields = texts(&one["fields"]);
-            fields
-                .extend(texts(&one["ambiguous"]).iter().map(|name| format!("{name} (ambiguous)")));
+        let row = |entry: &Value| {
+            let mut fields = texts(&entry["fields"]);
             fields.extend(
-                texts(&one["emptied"])
+                texts(&entry["ambiguous"]).iter().map(|name| format!("{name} (ambiguous)")),
+            );
+            fields.extend(
+                texts(&entry["emptied"])
                     .iter()
                     .map(|name| format!("{name} (undescribed, so emptied)")),
             );
             let fields = if fields.is_empty() { "-".to_owned() } else { fields.join(", ") };
-            let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&one[name]));
+            let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&entry[name]));
             cells.into_iter().chain([fields]).collect()
         };
         let rows: Vec<Vec<_>> =
             json["versions"].as_array().into_iter().flatten().map(row).collect();
+
         let mut text = if texts(&json["tags"]).is_empty() {
             format!("{topic} has no masked.tags: every reader sees all its fields.\n")
         } else {
@@ -81,11 +90,13 @@ impl Run<'_> {
 
     /// The numbers of a subject's versions, the oldest first.
     async fn numbers(&self, subject: &str, deleted: bool) -> Result<Vec<i64>, Failure> {
-        let numbers =
-            self.all(&format!("/subjects/{}/versions?deleted={deleted}", escaped(subject))).await?;
+        let numbers = self
+            .get_all(&format!("/subjects/{}/versions?deleted={deleted}", escaped(subject)))
+            .await?;
         Ok(numbers.iter().filter_map(Value::as_i64).collect())
     }
 
+    /// Lists all versions of a subject, deleted ones too, each with the number of changed lines.
     pub(super) async fn history(&self, subject: &str) -> Result<Outcome, Failure> {
         let mut versions = Vec::<Value>::new();
         let mut rows = Vec::new();
@@ -97,6 +108,7 @@ impl Run<'_> {
             // For a deleted version, a registry may return a version of a subject in another context.
             let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
             described["deleted"] = is_deleted.into();
+
             let lines = versions.last().map(|before| diff::between(before, &described));
             let lines = lines.map(|lines| {
                 let count = |kind| lines.iter().filter(|(change, _)| *change == kind).count();
@@ -114,6 +126,8 @@ impl Run<'_> {
         ))
     }
 
+    /// Compares two versions of a subject, or a version with the file of `--file`. By default it
+    /// compares the latest version with the one before it, or with the file.
     pub(super) async fn diff(
         &self,
         subject: &str,
@@ -142,6 +156,7 @@ impl Run<'_> {
                 (old, new, new_name)
             }
         };
+
         let old = self.catalog.version(subject, old).await?;
         let lines = diff::between(&old, &new);
         let marked: Vec<_> =
@@ -164,12 +179,12 @@ fn shown(described: Value) -> Outcome {
 fn around_changes(lines: &[String]) -> String {
     let mut text = String::new();
     let mut next = 0;
-    for (at, line) in lines.iter().enumerate() {
+    for (index, line) in lines.iter().enumerate() {
         let near =
-            &lines[at.saturating_sub(CONTEXT_LINES)..lines.len().min(at + CONTEXT_LINES + 1)];
+            &lines[index.saturating_sub(CONTEXT_LINES)..lines.len().min(index + CONTEXT_LINES + 1)];
         if near.iter().any(|line| !line.starts_with(' ')) {
-            text.push_str(&format!("{}{line}\n", if at > next { "@@\n" } else { "" }));
-            next = at + 1;
+            text.push_str(&format!("{}{line}\n", if index > next { "@@\n" } else { "" }));
+            next = index + 1;
         }
     }
     text

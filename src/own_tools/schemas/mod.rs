@@ -66,14 +66,21 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
+/// Creates the client of the registry that the options name. If they name only brokers, it looks for
+/// the registry of those brokers on this machine.
 async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
-    let properties = parsed.value("command-config").map(tool::properties_of).transpose();
-    let unreadable = |thrown| {
-        Failure::misread(format!("the properties cannot be read: {}", Failure::from(thrown).why))
+    let mut properties = match parsed.value("command-config") {
+        Some(path) => tool::properties_of(path).map_err(|thrown| {
+            Failure::misread(format!(
+                "the properties cannot be read: {}",
+                Failure::from(thrown).why
+            ))
+        })?,
+        None => tool::Properties::new(),
     };
-    let mut properties = properties.map_err(unreadable)?.unwrap_or_default();
     properties
         .extend(parsed.value("registry").map(|url| (registry::URL.to_owned(), url.to_owned())));
+
     let in_file = tool::property(&properties, profiles::BROKERS).map(str::to_owned);
     let brokers = in_file.or_else(|| profiles::variable(profiles::BROKERS_VARIABLE));
     if let Some(brokers) = brokers
@@ -81,8 +88,8 @@ async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
     {
         let mut client = properties.clone();
         client.push((profiles::BROKERS.to_owned(), guesses::with_ports(&brokers)));
-        let found = registry_choice::on_this_machine(&client, &properties).await?;
-        properties = [found, properties].concat();
+        let local = registry_choice::on_this_machine(&client, &properties).await?;
+        properties = [local, properties].concat();
     }
     registry::catalog(&properties).map_err(|thrown| Failure::misread(thrown.message))
 }
@@ -93,7 +100,7 @@ pub(super) async fn every_version(
     properties: &tool::Properties,
 ) -> Result<Vec<Value>, Failure> {
     let run = Run { catalog: registry::catalog(properties)?, parsed };
-    Ok(run.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
+    Ok(run.get_all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
 }
 
 /// The text of a file, or for `-` of the standard input.
@@ -129,6 +136,7 @@ fn optional(answer: Result<Value, Refusal>) -> Result<Option<Value>, Refusal> {
 }
 
 impl Run<'_> {
+    /// Checks that the options fit the sub-command, and runs it.
     async fn command(&self) -> Result<Outcome, Failure> {
         let words: Vec<&str> = self.parsed.arguments.iter().map(String::as_str).collect();
         let name = words.first().copied().unwrap_or_default();
@@ -142,7 +150,8 @@ impl Run<'_> {
         if name != "list" && words.contains(&"") {
             return Err(Failure::misread("an argument is empty"));
         }
-        let word = |at: usize| words.get(at).copied();
+
+        let word = |index: usize| words.get(index).copied();
         match words[..] {
             ["list"] | ["list", _] => self.list(word(1)).await,
             ["show"] if self.parsed.has("id") => self.show_id().await,
@@ -168,18 +177,18 @@ impl Run<'_> {
     }
 
     /// Reads a whole list page by page, since registries truncate long lists. `target` must have a query string.
-    async fn all(&self, target: &str) -> Result<Vec<Value>, Refusal> {
-        let mut all = Vec::new();
+    async fn get_all(&self, target: &str) -> Result<Vec<Value>, Refusal> {
+        let mut entries = Vec::new();
         loop {
-            let page = self.get(&format!("{target}&offset={}&limit={PAGE}", all.len())).await?;
+            let page = self.get(&format!("{target}&offset={}&limit={PAGE}", entries.len())).await?;
             match page {
                 // Some registries ignore paging, and return the list from its start again.
                 Value::Array(page)
-                    if page.first().is_some_and(|first| all.first() != Some(first)) =>
+                    if page.first().is_some_and(|first| entries.first() != Some(first)) =>
                 {
-                    all.extend(page)
+                    entries.extend(page)
                 }
-                _ => return Ok(all),
+                _ => return Ok(entries),
             }
         }
     }

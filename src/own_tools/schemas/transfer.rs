@@ -47,27 +47,31 @@ impl Version {
     }
 
     fn references(&self) -> impl Iterator<Item = (String, i64)> {
-        self.content.get("references").and_then(Value::as_array).into_iter().flatten().map(|one| {
-            let subject =
-                referred_subject(&self.subject, one["subject"].as_str().unwrap_or_default());
-            (subject, one["version"].as_i64().unwrap_or_default())
-        })
+        self.content.get("references").and_then(Value::as_array).into_iter().flatten().map(
+            |reference| {
+                let subject = referred_subject(
+                    &self.subject,
+                    reference["subject"].as_str().unwrap_or_default(),
+                );
+                (subject, reference["version"].as_i64().unwrap_or_default())
+            },
+        )
     }
 }
 
 /// The versions, each after those that it refers to. A cycle comes last, and the registry refuses it.
 fn in_order(versions: &[Version]) -> Vec<&Version> {
     let mut waiting: Vec<_> = versions.iter().collect();
-    waiting.sort_by_key(|one| (one.version, one.id));
-    let mut missing: BTreeSet<_> = versions.iter().map(Version::key).collect();
+    waiting.sort_by_key(|version| (version.version, version.id));
+    let mut unplaced: BTreeSet<_> = versions.iter().map(Version::key).collect();
     let mut ordered = Vec::new();
     loop {
         let before = ordered.len();
-        waiting.retain(|one| {
-            let is_ready = !one.references().any(|key| missing.contains(&key));
+        waiting.retain(|version| {
+            let is_ready = !version.references().any(|key| unplaced.contains(&key));
             if is_ready {
-                missing.remove(&one.key());
-                ordered.push(*one);
+                unplaced.remove(&version.key());
+                ordered.push(*version);
             }
             !is_ready
         });
@@ -89,7 +93,7 @@ fn for_request(config: &Value) -> Value {
     Value::Object(fields.collect())
 }
 
-fn about(name: &str, refusal: Refusal) -> Refusal {
+fn with_context(name: &str, refusal: Refusal) -> Refusal {
     Refusal { message: format!("{name}: {refusal}"), ..refusal }
 }
 
@@ -97,14 +101,21 @@ impl Run<'_> {
     /// All versions of all contexts, and the aliases of their subjects.
     async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
         // List all versions before the live ones, so that one registered in between is not taken for deleted.
-        let all = self.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
-        let live = self.all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
-        let aliases =
-            live.iter().filter_map(|one| one["aliases"].as_array()).flatten().map(plain).collect();
-        let live: BTreeSet<_> =
-            live.iter().map(|one| (plain(&one["subject"]), one["version"].as_i64())).collect();
+        let listed = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
+        let live = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
+        let aliases = live
+            .iter()
+            .filter_map(|entry| entry["aliases"].as_array())
+            .flatten()
+            .map(plain)
+            .collect();
+        let live: BTreeSet<_> = live
+            .iter()
+            .map(|entry| (plain(&entry["subject"]), entry["version"].as_i64()))
+            .collect();
+
         let mut versions = BTreeMap::new();
-        for described in all {
+        for described in listed {
             let mut version = serde_json::from_value::<Version>(described).map_err(|error| {
                 Failure::new(format!("the registry's list of schemas is invalid: {error}"))
             })?;
@@ -118,26 +129,29 @@ impl Run<'_> {
     }
 
     /// The mode that is set for a subject or a context itself, not inherited.
-    async fn mode_of(&self, name: &str) -> Result<Option<String>, Refusal> {
+    async fn own_mode(&self, name: &str) -> Result<Option<String>, Refusal> {
         Ok(optional(self.get(&format!("/mode/{}", escaped(name))).await)?
-            .map(|own| plain(&own["mode"])))
+            .map(|answer| plain(&answer["mode"])))
     }
 
+    /// Exports all versions, settings and modes to `file`, or to standard output.
     pub(super) async fn export(&self, file: Option<&str>) -> Result<Outcome, Failure> {
         let (versions, mut names) = self.versions().await?;
-        names.extend(versions.iter().map(|one| one.subject.clone()));
+        names.extend(versions.iter().map(|version| version.subject.clone()));
         let contexts = optional(self.get("/contexts").await)?.unwrap_or_default();
         let contexts = contexts.as_array().into_iter().flatten().map(plain);
         names.extend(
             contexts.filter(|context| context != ".").map(|context| format!(":{context}:")),
         );
+
         let mut configs = BTreeMap::new();
         let mut modes = BTreeMap::new();
         for name in names {
             let config = optional(self.get(&format!("/config/{}", escaped(&name))).await)?;
             configs.extend(config.map(|config| (name.clone(), config)));
-            modes.extend(self.mode_of(&name).await?.map(|mode| (name, mode)));
+            modes.extend(self.own_mode(&name).await?.map(|mode| (name, mode)));
         }
+
         let count = versions.len();
         let export = json!(Export {
             layout: LAYOUT,
@@ -155,6 +169,7 @@ impl Run<'_> {
         let Some(file) = file.filter(|file| *file != "-") else {
             return Ok(Outcome::new(export, text));
         };
+
         // Write to a temporary file, so that an earlier export stays intact until the new one is complete.
         let unfinished = format!("{file}.part");
         let written = std::fs::write(&unfinished, text)
@@ -167,42 +182,59 @@ impl Run<'_> {
         ))
     }
 
+    /// Adds the versions of an export that the registry lacks, with their ids. Nothing is imported if
+    /// a version has another id there. The global settings are applied only to an empty registry.
     pub(super) async fn import(&self, file: &str) -> Result<Outcome, Failure> {
-        let export = serde_json::from_str::<Export>(&read(file)?);
-        let export = export.map_err(|error| {
+        let export = serde_json::from_str::<Export>(&read(file)?).map_err(|error| {
             Failure::new(format!("{file} is not an export of schemas: {error}"))
         })?;
         if export.layout != LAYOUT {
             return Err(Failure::new(format!("{file} is from a later release")));
         }
-        let there: BTreeMap<_, _> =
-            self.versions().await?.0.into_iter().map(|one| (one.key(), one)).collect_map();
+
+        let existing: BTreeMap<_, _> = self
+            .versions()
+            .await?
+            .0
+            .into_iter()
+            .map(|version| (version.key(), version))
+            .collect_map();
         let mut missing = in_order(&export.versions);
-        for one in &missing {
-            if let Some(other) = there.get(&one.key()).filter(|other| other.id != one.id) {
-                let Version { subject, version, id, .. } = one;
+        for exported in &missing {
+            if let Some(other) =
+                existing.get(&exported.key()).filter(|other| other.id != exported.id)
+            {
+                let Version { subject, version, id, .. } = exported;
                 return Err(Failure::new(format!(
                     "{subject}, version {version}, has the id {id} in {file} and {} in the registry: nothing is imported",
                     other.id
                 )));
             }
         }
-        let hidden: Vec<_> = missing
+
+        // Delete in reverse order, so that a version goes before those that it refers to.
+        let to_delete: Vec<_> = missing
             .iter()
             .rev()
-            .filter(|one| one.deleted && !there.get(&one.key()).is_some_and(|it| it.deleted))
+            .filter(|exported| {
+                exported.deleted
+                    && !existing.get(&exported.key()).is_some_and(|other| other.deleted)
+            })
             .copied()
             .collect();
         // If the same id has a different text, let the registry decide whether it is the same schema.
-        missing
-            .retain(|one| there.get(&one.key()).is_none_or(|other| other.content != one.content));
-        if there.is_empty() {
+        missing.retain(|exported| {
+            existing.get(&exported.key()).is_none_or(|other| other.content != exported.content)
+        });
+
+        if existing.is_empty() {
             self.configure("/config", &export.config).await?;
         }
         let mut modes = BTreeMap::new();
-        let added = self.add(&missing, &hidden, &mut modes).await;
-        let restored = self.restore(&export, modes, added.is_ok()).await;
+        let added = self.add_versions(&missing, &to_delete, &mut modes).await;
+        let restored = self.restore_modes(&export, modes, added.is_ok()).await;
         added.and(restored)?;
+
         let new = missing.len();
         let old = export.versions.len() - missing.len();
         let text =
@@ -228,74 +260,93 @@ impl Run<'_> {
         }
     }
 
-    /// Registers versions and hides the deleted ones. `modes` gets the former mode of each subject that it changes.
-    async fn add<'a>(
+    /// Registers the `missing` versions in the mode IMPORT, and soft-deletes those in `to_delete`.
+    /// `modes` gets the former mode of each subject whose mode it changes.
+    async fn add_versions<'a>(
         &self,
         missing: &[&'a Version],
-        hidden: &[&Version],
+        to_delete: &[&Version],
         modes: &mut BTreeMap<&'a str, Option<String>>,
     ) -> Result<(), Refusal> {
         let source = &self.catalog.source;
         for Version { subject, version, id, content, .. } in missing {
             let name = escaped(subject);
             if !modes.contains_key(subject.as_str()) {
-                let former = self.mode_of(subject).await?;
+                let former = self.own_mode(subject).await?;
                 let importing =
                     self.put(&format!("/mode/{name}?force=true"), &json!({"mode": "IMPORT"})).await;
-                importing.map_err(|refusal| about(subject, refusal))?;
+                importing.map_err(|refusal| with_context(subject, refusal))?;
                 modes.insert(subject, former);
             }
+
             let mut body = Value::Object(content.clone());
-            (body["id"], body["version"]) = ((*id).into(), (*version).into());
+            body["id"] = (*id).into();
+            body["version"] = (*version).into();
             let registered =
                 source.call("POST", &format!("/subjects/{name}/versions"), Some(&body)).await;
-            registered
-                .map_err(|refusal| about(&format!("{subject}, version {version}"), refusal))?;
+            registered.map_err(|refusal| {
+                with_context(&format!("{subject}, version {version}"), refusal)
+            })?;
         }
-        for Version { subject, version, .. } in hidden {
+
+        for Version { subject, version, .. } in to_delete {
             let deleted = source
                 .call("DELETE", &format!("/subjects/{}/versions/{version}", escaped(subject)), None)
                 .await;
-            optional(deleted).map_err(|refusal| about(subject, refusal))?;
+            optional(deleted).map_err(|refusal| with_context(subject, refusal))?;
         }
         Ok(())
     }
 
-    /// Ends the mode IMPORT, also if an interrupted run left it on. A full import also applies the settings and modes.
-    async fn restore<'a>(
+    /// Gives the subjects in `modes` their former modes back.
+    ///
+    /// If all versions were imported, it also ends the mode IMPORT where an interrupted run has left
+    /// it on, and applies the exported settings and modes.
+    async fn restore_modes<'a>(
         &self,
         export: &'a Export,
         mut modes: BTreeMap<&'a str, Option<String>>,
-        is_whole: bool,
+        is_complete: bool,
     ) -> Result<(), Refusal> {
-        let subjects: BTreeSet<_> =
-            export.versions.iter().map(|one| one.subject.as_str()).collect();
-        for subject in subjects.into_iter().filter(|_| is_whole) {
-            if !modes.contains_key(subject)
-                && self.mode_of(subject).await?.as_deref() == Some("IMPORT")
-            {
-                modes.insert(subject, None);
+        if is_complete {
+            let subjects: BTreeSet<_> =
+                export.versions.iter().map(|version| version.subject.as_str()).collect();
+            for subject in subjects {
+                if !modes.contains_key(subject)
+                    && self.own_mode(subject).await?.as_deref() == Some("IMPORT")
+                {
+                    modes.insert(subject, None);
+                }
             }
         }
+
         for (subject, former) in modes {
             let path = format!("/mode/{}", escaped(subject));
             match former.filter(|mode| mode != "IMPORT") {
                 Some(mode) => self.put(&path, &json!({"mode": mode})).await?,
-                None => drop(optional(self.catalog.source.call("DELETE", &path, None).await)?),
+                None => {
+                    optional(self.catalog.source.call("DELETE", &path, None).await)?;
+                }
             }
         }
-        for (name, config) in export.configs.iter().filter(|_| is_whole) {
+        if !is_complete {
+            return Ok(());
+        }
+
+        for (name, config) in &export.configs {
             let path = format!("/config/{}", escaped(name));
             // Write only changed settings: a subject that an earlier import made read-only refuses even equal ones.
             if optional(self.get(&path).await)?.as_ref() != Some(config) {
-                self.configure(&path, config).await.map_err(|refusal| about(name, refusal))?;
+                self.configure(&path, config)
+                    .await
+                    .map_err(|refusal| with_context(name, refusal))?;
             }
         }
-        for (name, mode) in export.modes.iter().filter(|_| is_whole) {
+        for (name, mode) in &export.modes {
             let set = self
                 .put(&format!("/mode/{}?force=true", escaped(name)), &json!({"mode": mode}))
                 .await;
-            set.map_err(|refusal| about(name, refusal))?;
+            set.map_err(|refusal| with_context(name, refusal))?;
         }
         Ok(())
     }

@@ -21,15 +21,18 @@ pub(super) struct Commands {
 
 impl Commands {
     /// The commands that put `target` on a node.
-    pub(super) fn of(parsed: &Parsed, target: Software) -> Result<Self, Failure> {
+    pub(super) fn parse(parsed: &Parsed, target: Software) -> Result<Self, Failure> {
         let service = |software: Software| match software {
             Software::Kafka => parsed.value("kafka-service").unwrap_or("kafka"),
             Software::Vltava => parsed.value("vltava-service").unwrap_or("vltava"),
         };
         let template = |option: &str, by_systemd: &'static str, software: Software| {
             let given = parsed.value(option).filter(|text| !text.trim().is_empty());
-            match given.or(parsed.has("systemd").then_some(by_systemd)) {
+            match given {
                 Some(text) => Ok(text.replace("{service}", service(software))),
+                None if parsed.has("systemd") => {
+                    Ok(by_systemd.replace("{service}", service(software)))
+                }
                 None if parsed.has("dry-run") => Ok(String::new()),
                 None => Err(Failure::misread(format!(
                     "--{option} is missing: name the commands that stop and start a node, or give --systemd"
@@ -45,14 +48,19 @@ impl Commands {
     }
 
     /// Checks that each command can be filled in for each node, and that it stops only that node.
-    pub(super) fn fit(&self, members: &[Member]) -> Result<(), Failure> {
+    pub(super) fn check_for(&self, members: &[Member]) -> Result<(), Failure> {
         for template in self.check.iter().chain([&self.stop, &self.start]) {
             for member in members {
                 order::command(template, member).map_err(Failure::misread)?;
             }
         }
+        if self.stop.is_empty() {
+            // A dry run needs no commands.
+            return Ok(());
+        }
+
         let mut stops = BTreeMap::new();
-        for member in members.iter().filter(|_| !self.stop.is_empty()) {
+        for member in members {
             let stop = order::command(&self.stop, member).map_err(Failure::misread)?;
             if let Some(other) = stops.insert(stop.clone(), member.id) {
                 return Err(Failure::misread(format!(
@@ -72,7 +80,7 @@ mod tests {
     fn commands(target: Software, options: &[&str]) -> Result<Commands, String> {
         let args: Vec<_> = ["-b", "h:1"].iter().chain(options).map(ToString::to_string).collect();
         let parsed = super::super::TOOL.parse(&args).expect("the options exist");
-        Commands::of(&parsed, target).map_err(|failure| failure.why)
+        Commands::parse(&parsed, target).map_err(|failure| failure.why)
     }
 
     #[test]
@@ -93,8 +101,8 @@ mod tests {
     fn nodes_on_one_host_need_commands_of_their_own() {
         let member = |id| Member { id, host: "h".to_owned(), controller: None, votes: false };
         let by_host = commands(Software::Vltava, &["--systemd"]).expect("nothing is missing");
-        assert!(by_host.fit(&[member(1)]).is_ok());
-        let why = by_host.fit(&[member(1), member(2)]).expect_err("one unit for two").why;
+        assert!(by_host.check_for(&[member(1)]).is_ok());
+        let why = by_host.check_for(&[member(1), member(2)]).expect_err("one unit for two").why;
         assert!(why.starts_with("the same command would stop the nodes 1 and 2"), "{why}");
     }
 

@@ -21,36 +21,38 @@ pub(super) struct Ends(BTreeMap<TopicPartition, (TopicId, Option<Offset>)>);
 impl Ends {
     /// Asks each leader once.
     async fn ask(cluster: &mut Cluster) -> Result<Self, ClientError> {
-        let mut all = BTreeMap::new();
+        let mut ends = BTreeMap::new();
         for topic in cluster.metadata(None, false).await?.topics {
             let name = topic.name.unwrap_or_default();
             for partition in topic.partitions {
-                let at = TopicPartition::new(name.clone(), partition.partition_index);
-                all.insert(at, (topic.topic_id, None));
+                let place = TopicPartition::new(name.clone(), partition.partition_index);
+                ends.insert(place, (topic.topic_id, None));
             }
         }
+
         let mut by_leader = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for at in all.keys() {
-            let times = by_leader.entry(cluster.leader(&at.topic, at.partition)).or_default();
-            times.insert(at.clone(), LATEST);
+        for place in ends.keys() {
+            let times = by_leader.entry(cluster.leader(&place.topic, place.partition)).or_default();
+            times.insert(place.clone(), LATEST);
         }
         for times in by_leader.values() {
             // Skip failed partitions: one unavailable leader must not hide the end offsets of the others.
-            for (at, end) in list_offsets(cluster, times, 0).await.unwrap_or_default() {
-                all.entry(at).and_modify(|(_, known)| *known = end.ok());
+            for (place, end) in list_offsets(cluster, times, 0).await.unwrap_or_default() {
+                ends.entry(place).and_modify(|(_, end_offset)| *end_offset = end.ok());
             }
         }
-        Ok(Self(all))
+        Ok(Self(ends))
     }
 
-    /// The end offsets that are reported within `timeout`. Going back must also work in an unhealthy cluster.
+    /// Returns the end offsets that are reported within `timeout`, even if some are missing, because
+    /// going back must also work in an unhealthy cluster.
     pub(super) async fn read(cluster: &mut Cluster, timeout: Duration) -> Self {
         let mut ends = Self::default();
         let asking = async {
             let mut pause = Pause::until(timeout);
             loop {
-                if let Ok(found) = Self::ask(cluster).await {
-                    ends = found;
+                if let Ok(answer) = Self::ask(cluster).await {
+                    ends = answer;
                     if ends.unknown() == 0 {
                         break;
                     }
@@ -92,25 +94,29 @@ impl Ends {
     fn losses(&self, now: &Self) -> Option<String> {
         let mut lines = Vec::new();
         let mut kept = 0;
-        for (at, (id, before)) in &self.0 {
-            let Some((_, end)) = now.0.get(at).filter(|(present, _)| present == id) else {
+        for (place, (id, before)) in &self.0 {
+            let Some((_, end)) = now.0.get(place).filter(|(present, _)| present == id) else {
                 continue;
             };
             kept += 1;
             match (*before, *end) {
                 (Some(before), Some(end)) if end < before => {
-                    lines.push(format!("{at} ended at {before}, and now at {end}"));
+                    lines.push(format!("{place} ended at {before}, and now at {end}"));
                 }
-                (Some(_), None) => lines.push(format!("the end offset of {at} cannot be read")),
+                (Some(_), None) => lines.push(format!("the end offset of {place} cannot be read")),
                 _ => {}
             }
         }
+
         if kept == 0 && !self.0.is_empty() {
             return Some("all topics are gone".to_owned());
         }
+        if lines.is_empty() {
+            return None;
+        }
         let count = lines.len();
-        let named = lines[..lines.len().min(NAMED_MAX)].join("; ");
-        (count > 0).then(|| format!("records may be lost in {count} of {kept} partitions: {named}"))
+        let named = lines[..count.min(NAMED_MAX)].join("; ");
+        Some(format!("records may be lost in {count} of {kept} partitions: {named}"))
     }
 }
 

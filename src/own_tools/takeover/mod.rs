@@ -34,7 +34,7 @@ use vltava_tools::help::commands::nodes::TAKEOVER as TOOL;
 use vltava_tools::{complain, say, tool};
 
 /// The timeout for finding the cluster's obstacles. Without a quorum some requests hang.
-const LOOK_MAX: Duration = Duration::from_secs(60);
+const OBSTACLES_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -44,9 +44,13 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
+/// Finds out which program each node runs, checks for obstacles and harm, and then replaces the nodes
+/// one by one. With `--dry-run` it only prints the plan.
 async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let target = if parsed.has("back") { Software::Kafka } else { Software::Vltava };
-    let (commands, time_limit) = (Commands::of(parsed, target)?, rolling::time_limit(parsed)?);
+    let commands = Commands::parse(parsed, target)?;
+    let time_limit = rolling::time_limit(parsed)?;
+    // Refuse wrong ids before the cluster is asked.
     command::ids(parsed, "nodes")?;
     let client = |file| tool::cluster_of(parsed, Some(file));
     let controllers = parsed
@@ -54,6 +58,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         .map(client)
         .transpose()
         .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+
     let seen = look::before_stop(cluster).await?;
     if seen.active().is_none() && target == Software::Vltava {
         return Err(Failure::new("no controller is active, and nothing was stopped"));
@@ -64,11 +69,13 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let survey = survey(&mut watcher, &seen, &left, parsed).await;
     let plan = survey.plan(target).map_err(Failure::new)?;
     left.retain(|member| !plan.kept.contains(&member.id));
-    commands.fit(&left)?;
+    commands.check_for(&left)?;
+
     let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
     // Treat unhealthy nodes as recovered, or stopping any other node would look harmful. Other nodes are stopped only
     // after that recovery anyway.
-    let harm = Harm::of(&seen, &layout.with_recovered(&survey.unhealthy), &plan.running(&left));
+    let harm = Harm::assess(&seen, &layout.with_recovered(&survey.unhealthy), &plan.running(&left));
+
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);
         let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
@@ -80,6 +87,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         harm.refuse_unless(survey.accepts_harm)?;
         return Ok(if obstacles.is_empty() || parsed.has("accept-obstacles") { 0 } else { FAILED });
     }
+
     complain(&lines(&obstacles));
     if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
         return Err(Failure::new("nothing was stopped. --accept-obstacles continues anyway"));
@@ -87,6 +95,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let accepts_harm = survey.accepts_harm;
     harm.refuse_unless(accepts_harm)?;
     complain(&kept(&plan, target));
+
     let mut takeover = Takeover { watcher, commands, target, accepts_harm, left, done: Vec::new() };
     let surprise = takeover.run(&plan).await.err();
     let Takeover { done, left, .. } = &takeover;
@@ -124,20 +133,22 @@ async fn obstacles(
     left: &[Member],
     target: Software,
 ) -> Result<Vec<String>, Failure> {
-    let mut found = Vec::new();
+    let mut obstacles = Vec::new();
     if !left.is_empty() {
-        let look = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka);
+        let asking = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka);
         let late = || Ok(vec!["the cluster does not describe itself in time".to_owned()]);
-        found = tokio::time::timeout(LOOK_MAX, look).await.unwrap_or_else(|_| late())?;
+        obstacles =
+            tokio::time::timeout(OBSTACLES_TIMEOUT, asking).await.unwrap_or_else(|_| late())?;
     }
-    let Some(template) = &commands.check else { return Ok(found) };
+
+    let Some(template) = &commands.check else { return Ok(obstacles) };
     for member in left {
         let command = order::command(template, member).map_err(Failure::misread)?;
         if let Err(why) = shell::run(&command, Instant::now() + watcher.time_limit).await {
-            found.push(format!("node {} fails its check: {why}", member.id));
+            obstacles.push(format!("node {} fails its check: {why}", member.id));
         }
     }
-    Ok(found)
+    Ok(obstacles)
 }
 
 fn kept(plan: &Plan, target: Software) -> String {

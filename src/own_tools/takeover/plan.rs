@@ -53,8 +53,9 @@ pub(super) struct Plan {
     pub(super) kept: BTreeSet<NodeId>,
     /// The nodes that are down. They are started at once.
     pub(super) down: BTreeSet<NodeId>,
-    /// A running node to replace without waiting for a healthy cluster, which would block going back to Kafka. It is
-    /// the cluster's only problem, or the operator forces it back.
+    /// A running node to replace without waiting for a healthy cluster, since that wait would block
+    /// going back to Kafka. Either the node is the cluster's only problem, or the operator forces it
+    /// back.
     pub(super) faulty: Option<NodeId>,
     /// Whether the nodes were listed without an active controller, which alone knows all of them.
     pub(super) is_partial: bool,
@@ -68,7 +69,8 @@ impl Plan {
 }
 
 impl Survey {
-    /// The plan that puts `target` on the nodes.
+    /// Plans how to put `target` on the nodes. Fails if the program of a running node is unknown, or
+    /// if a node is down and the operator has not said what to do about it.
     pub(super) fn plan(&self, target: Software) -> Result<Plan, String> {
         let is_back = target == Software::Kafka;
         let is_forced = self.is_named && self.accepts_harm && self.software.len() == 1;
@@ -77,15 +79,20 @@ impl Survey {
             let is_unhealthy = self.unhealthy.contains(&id);
             let is_only_unhealthy = is_unhealthy && self.unhealthy.len() == 1 && self.has_quorum;
             match software {
-                Some(runs) if runs == target => _ = plan.kept.insert(id),
+                Some(runs) if runs == target => {
+                    plan.kept.insert(id);
+                }
                 Some(_) if is_back && (is_forced || is_only_unhealthy) => plan.faulty = Some(id),
                 Some(_) => {}
-                None if is_unhealthy || !self.has_quorum => _ = plan.down.insert(id),
+                None if is_unhealthy || !self.has_quorum => {
+                    plan.down.insert(id);
+                }
                 // An unreachable node that was named is replaced in turn. Only the cluster can show when it is back.
                 None if self.is_named => {}
                 None => return Err(out_of_reach(id)),
             }
         }
+
         if plan.is_partial && plan.down.is_empty() && plan.faulty.is_none() {
             return Err(format!(
                 "no controller is active: start {target} on the controllers by hand"

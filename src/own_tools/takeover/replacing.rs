@@ -36,9 +36,10 @@ pub(super) async fn software_at(connection: &Connection) -> Option<Software> {
 }
 
 impl Takeover<'_> {
-    /// Replaces all nodes that are left.
+    /// Replaces all nodes that are left: first those that are down, then a faulty one, and then each
+    /// of the others once the cluster is healthy.
     pub(super) async fn run(&mut self, plan: &Plan) -> Result<(), String> {
-        let all = self.left.clone();
+        let members = self.left.clone();
         let is_down = |member: &&Member| plan.down.contains(&member.id);
         let down: Vec<_> = self.left.iter().filter(is_down).cloned().collect();
         self.start_all(&down).await?;
@@ -49,11 +50,12 @@ impl Takeover<'_> {
             self.left.clear();
             return Err("the quorum is back: run the same command again for the other nodes".into());
         }
+
         while !self.left.is_empty() {
             let seen = self.watcher.await_healthy().await?;
             if let Some(index) = order::next(&self.left, seen.active()) {
                 // Compute the harm again: a takeover may last for hours, in which topics are created and changed.
-                let harm = report::Harm::of(
+                let harm = report::Harm::assess(
                     &seen,
                     &layout_of(&seen),
                     std::slice::from_ref(&self.left[index]),
@@ -62,8 +64,9 @@ impl Takeover<'_> {
                 self.replace(&self.left[index].clone()).await?;
             }
         }
+
         // Check all nodes again: a service manager may have restarted the replaced program meanwhile.
-        for member in &all {
+        for member in &members {
             self.confirm(member).await?;
         }
         Ok(())
@@ -89,6 +92,8 @@ impl Takeover<'_> {
         Ok(())
     }
 
+    /// Stops the old program on a running node, starts the new one, and checks that everything is in
+    /// sync again and that no partition has lost records.
     async fn replace(&mut self, member: &Member) -> Result<(), String> {
         let Member { id, host, .. } = member;
         let timeout = ENDS_TIMEOUT.min(self.watcher.time_limit);
@@ -97,6 +102,7 @@ impl Takeover<'_> {
             let count = counted(ends.unknown(), "partition");
             complain(&format!("the ends of {count} are not known, and will not be checked\n"));
         }
+
         let target = self.target;
         let began = Instant::now();
         let end = began + self.watcher.time_limit;
@@ -104,6 +110,7 @@ impl Takeover<'_> {
         let witness = self.watcher.witness(member).await;
         shell::run(&order::command(&self.commands.stop, member)?, end).await?;
         witness.await_gone(end).await?;
+
         let started = async {
             shell::run(&order::command(&self.commands.start, member)?, end).await?;
             self.watcher.await_listening(member, witness.is_connected(), end).await?;
@@ -122,6 +129,7 @@ impl Takeover<'_> {
             ),
             Software::Kafka => why,
         })?;
+
         let took = report::since(began);
         let state = if is_confirmed {
             format!("runs {target}")

@@ -1,4 +1,4 @@
-//! Why may a principal do something, or not? Decided by the authorizer's own rules. Pure.
+//! Explains why a principal may or may not do something, by running the authorizer's own rules. Pure.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,8 @@ pub(crate) fn resource(text: &str) -> Option<(ResourceType, String)> {
     }
 }
 
-/// Explains a decision.
+/// Decides the question with a real authorizer over the cluster's ACLs, and explains which rule has
+/// decided it.
 pub(crate) fn explain(facts: &Facts) -> Answer {
     let who = &facts.principal;
     let operation = facts.operation.spelled();
@@ -70,13 +71,14 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     if facts.authorizer == OPA_AUTHORIZER && !facts.super_users.contains(who) {
         return by_policy(facts, &what);
     }
+
     let mut image = Image::default();
     image.provenance.offset = 0;
     for (number, acl) in (1_u128..).zip(&facts.acls) {
         image.acls.insert(Uuid::from_bytes(number.to_be_bytes()), acl.clone());
     }
-    let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone);
-    let authorizer = authorizer.with_groups(facts.has_groups);
+    let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone)
+        .with_groups(facts.has_groups);
     let login = Principal::of(who).in_groups(facts.groups.clone());
     let membership = authorizer.membership(&image, &login, &facts.host);
     let subject = Subject { principal: who, host: &facts.host, membership: membership.as_ref() };
@@ -86,7 +88,11 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         name: &facts.name,
     };
     let rule = authorizer.decide(&image, subject, action);
-    let through = subject.through(&rule).map(|it| format!(", through {it}")).unwrap_or_default();
+
+    let through = subject
+        .through(&rule)
+        .map(|principal| format!(", through {principal}"))
+        .unwrap_or_default();
     let others = other_groups(facts, &authorizer, &image, action, rule.is_allowed());
     let change = if rule.is_allowed() { "unless" } else { "but may if" };
     let condition = if others.is_empty() {
@@ -96,6 +102,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     };
     let allowed = format!("{who} may {what}{condition}");
     let denied = Answer::new(format!("{who} may not {what}{condition}"));
+
     match rule {
         Rule::SuperUser => Answer::new(format!("{allowed}: it is one of super.users")),
         Rule::DefaultAllow => Answer::new(format!(
@@ -113,7 +120,8 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     }
 }
 
-/// The question for Open Policy Agent. The tool does not send it: the server's address is often valid only on a node.
+/// The answer if Open Policy Agent decides: it shows the input to post there. The tool does not send
+/// that itself, because the server's address is often valid only on a node.
 fn by_policy(facts: &Facts, action: &str) -> Answer {
     let login = Principal::of(&facts.principal).in_groups(facts.groups.clone());
     let sender =
@@ -145,27 +153,36 @@ fn other_groups(
     if !facts.has_groups || !facts.groups.principals().is_empty() || is_group_or_role(principal) {
         return Vec::new();
     }
-    let all: BTreeSet<&str> =
+
+    let groups: BTreeSet<&str> =
         facts.acls.iter().filter_map(|acl| acl.principal.strip_prefix(GROUP)).collect();
-    let changes = |name: &&str| {
+    let changes_answer = |name: &&str| {
         let login = Principal::of(principal).in_groups(Groups::new([*name]).unwrap_or_default());
         let membership = authorizer.membership(image, &login, host);
         let subject = Subject { principal, host, membership: membership.as_ref() };
         authorizer.decide(image, subject, action).is_allowed() != is_allowed
     };
-    all.into_iter().filter(changes).take(SHOWN_MAX).map(|name| format!("{GROUP}{name}")).collect()
+    groups
+        .into_iter()
+        .filter(changes_answer)
+        .take(SHOWN_MAX)
+        .map(|name| format!("{GROUP}{name}"))
+        .collect()
 }
 
 /// The cause when no ACL allows the action, with the ACLs that almost do.
 fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
-    let cause = Cause::new("no ACL allows it");
-    let near = facts.acls.iter().filter_map(|acl| Some((acl, miss(facts, acl, membership)?)));
-    let cause =
-        near.fold(cause, |cause, (acl, why)| cause.seen(format!("{}: {why}", in_words(acl))));
-    let secret = |cause: Cause, key: &&str| {
-        cause.seen(format!("the brokers keep {key} secret: it may allow more than the ACLs"))
-    };
-    let cause = facts.hides.iter().fold(cause, secret);
+    let mut cause = Cause::new("no ACL allows it");
+    for acl in &facts.acls {
+        if let Some(why) = near_miss(facts, acl, membership) {
+            cause = cause.seen(format!("{}: {why}", in_words(acl)));
+        }
+    }
+    for key in &facts.hides {
+        cause =
+            cause.seen(format!("the brokers keep {key} secret: it may allow more than the ACLs"));
+    }
+
     let wanted = Acl {
         resource_type: facts.resource_type.code(),
         resource_name: facts.name.clone(),
@@ -179,11 +196,12 @@ fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
 }
 
 /// The reason why an ACL that nearly matches the question does not apply.
-fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'static str> {
+fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'static str> {
     let is_permission = acl.permission_type == PermissionType::Allow.code();
     if !is_permission || acl.resource_type != facts.resource_type.code() {
         return None;
     }
+
     let is_literal = acl.pattern_type == PatternType::Literal.code();
     let covers = if is_literal {
         acl.resource_name == facts.name || acl.resource_name == WILDCARD
@@ -192,8 +210,10 @@ fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'s
     };
     let is_principal = acl.principal == facts.principal
         || acl.principal == WILDCARD_PRINCIPAL
-        || membership.is_some_and(|it| it.has(&acl.principal));
-    let prefix = acl.resource_name.strip_suffix('*').filter(|_| is_literal);
+        || membership.is_some_and(|membership| membership.has(&acl.principal));
+    // People write `orders*` and expect a prefix.
+    let prefix = if is_literal { acl.resource_name.strip_suffix('*') } else { None };
+
     match (covers, is_principal) {
         (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
             "its pattern is a literal name; for a prefix it needs --resource-pattern-type prefixed",

@@ -1,4 +1,4 @@
-//! Why does a group not work, or rebalance again and again? Pure.
+//! Explains why a group does not work, or rebalances again and again. Pure.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::units::span;
 use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::types::Millis;
 
-/// Something that has happened this often within the window happens again and again.
+/// Something counts as recurring if it has happened this often within the window.
 const REPEATS: usize = 3;
 /// The time that a group needs to settle after a change.
 const SETTLING_MS: Millis = 120_000;
@@ -69,23 +69,30 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     };
     let members = counted(facts.members, "member");
     let answer = Answer::new(format!("group {group} is {state} with {members}, {since}"));
+
     let moves = moves(generations);
     if state == "Empty" {
-        let cause = Cause::new("the group has no members").next("start its consumers");
-        let last = moves.iter().filter(|(_, moves)| !moves.stays.is_empty());
-        let cause = last.fold(cause, |cause, (client, moves)| {
-            let stay = moves.stays.last().copied().unwrap_or(0);
-            cause.seen(format!("{} has left; it was there for {}", client.name, span(stay)))
-        });
+        let mut cause = Cause::new("the group has no members").next("start its consumers");
+        for (client, moves) in &moves {
+            if let Some(&stay) = moves.stays.last() {
+                cause = cause.seen(format!(
+                    "{} has left; it was there for {}",
+                    client.name,
+                    span(stay)
+                ));
+            }
+        }
         return answer.because(cause);
     }
-    let is_flapping = goes_on(&replacements(generations), facts.now);
-    if is_flapping || goes_on(&rejoins(generations, &facts.restarts), facts.now) {
+
+    let is_flapping = is_recurring(&replacements(generations), facts.now);
+    if is_flapping || is_recurring(&rejoins(generations, &facts.restarts), facts.now) {
         let moves = if is_flapping { moves } else { BTreeMap::new() };
         let count = generations.len();
         let seen = format!("{count} rebalances in {}", span(facts.window_ms));
         return answer.because(cause_of_rebalances(&moves).seen(seen));
     }
+
     if state == "Stable" {
         return answer;
     }
@@ -100,54 +107,62 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
 }
 
 /// Whether something that has happened at these times is frequent, and not over yet.
-fn goes_on(times: &[Millis], now: Millis) -> bool {
+fn is_recurring(times: &[Millis], now: Millis) -> bool {
     let Some([first, .., last]) = times.last_chunk::<REPEATS>() else { return false };
     now - last < SETTLING_MS.max(last - first)
 }
 
-/// The times in the latest long line of members that have left, each after it had taken the place of the one before. A
-/// rolling restart of the application replaces each member once, so it adds only one.
+/// Finds a member that keeps being replaced, and returns the times at which it has left.
+///
+/// A member that joins is taken to succeed one that has left, which forms chains of members. Among the
+/// chains with at least [`REPEATS`] departures, the most recent counts. A rolling restart of the
+/// application replaces each member once, so it adds only one departure to each chain.
 fn replacements(generations: &[Generation]) -> Vec<Millis> {
-    let mut lines: BTreeMap<&str, Vec<Millis>> = BTreeMap::new();
+    let mut chains: BTreeMap<&str, Vec<Millis>> = BTreeMap::new();
     let mut vacant = Vec::new();
     for (before, after) in generations.iter().zip(generations.iter().skip(1)) {
         for id in before.members.keys().filter(|id| !after.members.contains_key(*id)) {
-            let mut line = lines.remove(id.as_str()).unwrap_or_default();
-            line.push(after.at);
-            vacant.push(line);
+            let mut chain = chains.remove(id.as_str()).unwrap_or_default();
+            chain.push(after.at);
+            vacant.push(chain);
         }
         for id in after.members.keys().filter(|id| !before.members.contains_key(*id)) {
-            lines.insert(id, vacant.pop().unwrap_or_default());
+            chains.insert(id, vacant.pop().unwrap_or_default());
         }
     }
-    let frequent = lines.into_values().chain(vacant).filter(|line| line.len() >= REPEATS);
-    frequent.max_by_key(|line| line.last().copied()).unwrap_or_default()
+
+    let frequent = chains.into_values().chain(vacant).filter(|chain| chain.len() >= REPEATS);
+    frequent.max_by_key(|chain| chain.last().copied()).unwrap_or_default()
 }
 
 /// The times of the rebalances that neither other members nor the restart of a node explain. A cooperative rebalance
 /// takes two generations.
 fn rejoins(generations: &[Generation], restarts: &[Millis]) -> Vec<Millis> {
-    let is_same = |three: &&[Generation]| three.iter().all(|it| it.members == three[0].members);
-    let times = generations.windows(3).filter(is_same).map(|three| three[2].at);
-    times.filter(|at| restarts.iter().all(|it| (at - it).abs() > SETTLING_MS / 4)).collect()
+    let is_same = |window: &&[Generation]| {
+        window.iter().all(|generation| generation.members == window[0].members)
+    };
+    let times = generations.windows(3).filter(is_same).map(|window| window[2].at);
+    times
+        .filter(|time| restarts.iter().all(|restart| (time - restart).abs() > SETTLING_MS / 4))
+        .collect()
 }
 
 /// The joins and leaves between generations, by client.
 fn moves(generations: &[Generation]) -> BTreeMap<&Client, Moves> {
     let mut moves: BTreeMap<&Client, Moves> = BTreeMap::new();
-    let mut came: BTreeMap<&str, Millis> = BTreeMap::new();
+    let mut joined_at: BTreeMap<&str, Millis> = BTreeMap::new();
     if let Some(first) = generations.first() {
-        came.extend(first.members.keys().map(|id| (id.as_str(), first.at)));
+        joined_at.extend(first.members.keys().map(|id| (id.as_str(), first.at)));
     }
     for (before, after) in generations.iter().zip(generations.iter().skip(1)) {
         for (id, client) in after.members.iter().filter(|(id, _)| !before.members.contains_key(*id))
         {
             moves.entry(client).or_default().joined += 1;
-            came.insert(id, after.at);
+            joined_at.insert(id, after.at);
         }
         for (id, client) in before.members.iter().filter(|(id, _)| !after.members.contains_key(*id))
         {
-            let since = came.remove(id.as_str()).unwrap_or(before.at);
+            let since = joined_at.remove(id.as_str()).unwrap_or(before.at);
             moves.entry(client).or_default().stays.push(after.at - since);
         }
     }
@@ -171,6 +186,7 @@ fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
     stays.sort_unstable();
     let stay = stays.get(stays.len() / 2).copied().unwrap_or(0);
     let seen = format!("{seen}, mostly after {}", span(stay));
+
     let poll = client.poll_ms;
     let session = client.session_ms;
     // A client that misses its poll interval leaves at that time, even if it sends heartbeats.
@@ -241,7 +257,7 @@ mod tests {
         ];
         assert_eq!(told("Stable", generations(1_000, &rolled)), Cause::default());
         assert!(rejoins(&generations(1_000, &same), &[0]).is_empty());
-        assert!(!goes_on(&replacements(&generations(2_000, &ids)), 600_000));
+        assert!(!is_recurring(&replacements(&generations(2_000, &ids)), 600_000));
     }
 
     #[test]

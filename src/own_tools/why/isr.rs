@@ -1,4 +1,4 @@
-//! Why is a replica not in sync? Pure.
+//! Explains why a replica is not in sync. Pure.
 
 use crate::units::span;
 use vltava_operations::why::{Answer, Cause};
@@ -37,22 +37,33 @@ pub(crate) struct Missing {
     pub(crate) since_ms: Option<Millis>,
 }
 
-/// Explains the partitions of `subject`, which has `all` partitions.
-pub(crate) fn explain(subject: &str, all: usize, lacking: &[Facts]) -> Answer {
+/// Explains the partitions of `subject` that are `lacking` replicas, out of `partition_count`.
+pub(crate) fn explain(subject: &str, partition_count: usize, lacking: &[Facts]) -> Answer {
     let state = match lacking {
         [] => return Answer::new(format!("all replicas of {subject} are in sync")),
-        [one] if all == 1 => format!(
+        [only] if partition_count == 1 => format!(
             "{subject} has {} of {} replicas in sync; writes with acks=all need {}",
-            one.in_sync.len(),
-            one.replicas,
-            one.min_in_sync
+            only.in_sync.len(),
+            only.replicas,
+            only.min_in_sync
         ),
-        _ => format!("{} of {all} partitions of {subject} lack replicas in sync", lacking.len()),
+        _ => format!(
+            "{} of {partition_count} partitions of {subject} lack replicas in sync",
+            lacking.len()
+        ),
     };
-    let each = lacking.iter().flat_map(|facts| facts.missing.iter().map(move |one| (facts, one)));
-    each.fold(Answer::new(state), |answer, (facts, missing)| answer.because(cause(facts, missing)))
+
+    let mut answer = Answer::new(state);
+    for facts in lacking {
+        for missing in &facts.missing {
+            answer = answer.because(cause(facts, missing));
+        }
+    }
+    answer
 }
 
+/// Says why one replica is out of sync: its broker is down, it is offline or throttled, or else by
+/// how its lag has changed between the two readings.
 fn cause(facts: &Facts, missing: &Missing) -> Cause {
     let place = &facts.place;
     let id = missing.id;
@@ -68,6 +79,7 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
     if let Some(cause) = &missing.offline {
         return cause.clone();
     }
+
     let Some([before, now]) = missing.behind else {
         return Cause::new(format!("broker {id} does not replicate, or its progress is unknown"))
             .seen(match facts.leader {
@@ -76,6 +88,7 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
             })
             .next(format!("vltava why leader {place}"));
     };
+
     let mut lacks = format!("{place}: it lacks {now} records, {before} a moment ago");
     if let Some(since_ms) = missing.since_ms
         && now > 0
@@ -92,6 +105,7 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
                  or remove them if no reassignment needs them",
             );
     }
+
     let copies = if missing.is_new { "builds its new replica" } else { "catches up" };
     match before - now {
         _ if now == 0 => Cause::new(format!("broker {id} has just caught up"))

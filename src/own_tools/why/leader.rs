@@ -1,6 +1,6 @@
-//! Why has a partition no leader, or not its preferred one? Pure.
+//! Explains why a partition has no leader, or not its preferred one. Pure.
 
-use super::problem::of_offline;
+use super::problem::offline_cause;
 use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::log_ends::{Holding, LogEnd};
 use vltava_protocol::problems::{Code, Problem};
@@ -40,11 +40,12 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     let place = &facts.place;
     let epoch = facts.epoch;
     let preferred = facts.replicas.first();
-    let Some(leader) = facts.leader else { return without(facts) };
+    let Some(leader) = facts.leader else { return explain_leaderless(facts) };
     let state = Answer::new(format!("broker {leader} leads {place}, in epoch {epoch}"));
     let Some(preferred) = preferred.filter(|preferred| preferred.id != leader) else {
         return state;
     };
+
     let id = preferred.id;
     let cause = match preferred {
         Replica { serves: false, .. } => {
@@ -55,7 +56,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
             Cause::new(format!("the preferred leader, broker {id}, is not in sync"))
                 .next(format!("vltava why isr {place}"))
         }
-        Replica { is_offline: true, .. } => of_offline(id, place, &facts.problems),
+        Replica { is_offline: true, .. } => offline_cause(id, place, &facts.problems),
         _ => {
             let rest =
                 format!("broker {id} is in sync, and takes over at the next preferred election");
@@ -65,7 +66,9 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     state.because(cause.seen(format!("replicas: {}", replicas(facts))))
 }
 
-fn without(facts: &Facts) -> Answer {
+/// Explains a partition without a leader. An unclean election is offered only where the replicas with
+/// all records may be lost for good.
+fn explain_leaderless(facts: &Facts) -> Answer {
     let place = &facts.place;
     let answer = Answer::new(format!("{place} has no leader since epoch {}", facts.epoch));
     if !facts.has_controller {
@@ -74,7 +77,8 @@ fn without(facts: &Facts) -> Answer {
                 .next("start controllers until a majority runs: vltava cluster status"),
         );
     }
-    let complete: Vec<_> = facts.replicas.iter().filter(|one| one.is_complete).collect();
+
+    let complete: Vec<_> = facts.replicas.iter().filter(|replica| replica.is_complete).collect();
     let seen = format!("replicas: {}", replicas(facts));
     if complete.is_empty() {
         let mut cause = Cause::new("no replica is known to have all committed records").seen(seen);
@@ -87,13 +91,18 @@ fn without(facts: &Facts) -> Answer {
                 ));
             }
         }
-        return answer.because(unclean(cause, facts));
+        return answer.because(with_unclean_election(cause, facts));
     }
+
     // A replica that only lacks room or a key still has its records, so nothing has to be given up.
-    let is_lost = |it: &Problem| matches!(it.code, Code::DiskFailed | Code::LogsOffline);
-    let may_be_lost = complete.iter().all(|one| {
-        !one.serves
-            || (one.is_offline && facts.problems.iter().any(|it| it.node == one.id && is_lost(it)))
+    let is_lost = |problem: &Problem| matches!(problem.code, Code::DiskFailed | Code::LogsOffline);
+    let may_be_lost = complete.iter().all(|replica| {
+        !replica.serves
+            || (replica.is_offline
+                && facts
+                    .problems
+                    .iter()
+                    .any(|problem| problem.node == replica.id && is_lost(problem)))
     });
     let mut answer = answer;
     for replica in complete {
@@ -103,36 +112,42 @@ fn without(facts: &Facts) -> Answer {
                 Cause::new(format!("broker {id} has all records, and does not serve"))
                     .next(format!("start broker {id}"))
             }
-            Replica { is_offline: true, .. } => of_offline(id, place, &facts.problems)
+            Replica { is_offline: true, .. } => offline_cause(id, place, &facts.problems)
                 .seen(format!("broker {id} has all records: keep its disk")),
             _ => Cause::new(format!("broker {id} has all records, and is about to be elected"))
                 .next("ask again in a few seconds"),
         };
         answer = answer.because(cause.seen(seen.clone()));
     }
-    if let Some(last) = answer.causes.pop_if(|_| may_be_lost) {
-        answer.causes.push(unclean(last, facts));
+    if may_be_lost && let Some(last) = answer.causes.pop() {
+        answer.causes.push(with_unclean_election(last, facts));
     }
     answer
 }
 
 /// Adds an unclean election to the cause's next steps as a last resort, with its price, if another replica could lead.
-fn unclean(cause: Cause, facts: &Facts) -> Cause {
-    let own_end = |one: &Replica| one.holding?.end();
-    let end = |one: &Replica| Some(own_end(one)?.among(facts.replicas.iter().filter_map(own_end)));
-    let can_lead = |one: &&Replica| {
-        one.serves
-            && !one.is_offline
-            && !one.is_complete
-            && (one.holding.is_none() || end(one).is_some())
+fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
+    let own_end = |replica: &Replica| replica.holding?.end();
+    let end = |replica: &Replica| {
+        Some(own_end(replica)?.among(facts.replicas.iter().filter_map(own_end)))
     };
-    let able: Vec<_> = facts.replicas.iter().filter(can_lead).collect();
-    let compares = able.iter().all(|one| one.holding.is_some());
-    let best = able.iter().rev().max_by_key(|one| end(one).filter(|_| compares));
+    let can_lead = |replica: &&Replica| {
+        replica.serves
+            && !replica.is_offline
+            && !replica.is_complete
+            && (replica.holding.is_none() || end(replica).is_some())
+    };
+    let candidates: Vec<_> = facts.replicas.iter().filter(can_lead).collect();
+
+    // The election takes the longest log if all candidates report theirs, and else the first one.
+    let can_compare = candidates.iter().all(|replica| replica.holding.is_some());
+    let best =
+        candidates.iter().rev().max_by_key(|replica| if can_compare { end(replica) } else { None });
     let Some(&&Replica { id, holding, end: listed, .. }) = best else { return cause };
     let offset = holding.and_then(Holding::end).map(|end| end.offset).or(listed);
     let lost = offset.map_or("that it lacks".to_owned(), |end| format!("from offset {end} on"));
-    let price = if compares {
+
+    let price = if can_compare {
         format!(
             "an election now takes broker {id}, and gives up the records {lost}; a replica that returns with them sets them aside"
         )
@@ -148,16 +163,17 @@ fn unclean(cause: Cause, facts: &Facts) -> Cause {
     ))
 }
 
+/// Describes the state and the log of each replica, in one line.
 fn replicas(facts: &Facts) -> String {
-    let shown = |one: &Replica| {
-        let state = match one {
+    let shown = |replica: &Replica| {
+        let state = match replica {
             Replica { serves: false, .. } => "does not serve",
             Replica { is_offline: true, .. } => "offline",
             Replica { is_complete: true, .. } => "in sync",
             _ if facts.leader.is_none() => "serves",
             _ => "behind",
         };
-        let log = match (one.holding, one.end) {
+        let log = match (replica.holding, replica.end) {
             (
                 Some(
                     Holding::Log(LogEnd { epoch, offset })
@@ -171,7 +187,7 @@ fn replicas(facts: &Facts) -> String {
             (_, Some(end)) => format!(" (ends at offset {end})"),
             _ => String::new(),
         };
-        format!("{} {state}{log}", one.id)
+        format!("{} {state}{log}", replica.id)
     };
     facts.replicas.iter().map(shown).collect::<Vec<_>>().join(", ")
 }

@@ -27,9 +27,10 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, why)
 }
 
+/// Answers the question on the command line. The exit code is 1 if the answer has a cause.
 async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "seconds")?;
-    let time = seconds.map(|it| Duration::from_secs(u64::try_from(it).unwrap_or(0)));
+    let time = seconds.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
     let host = parsed.value("host").unwrap_or(WILDCARD);
     let words: Vec<&str> = parsed.arguments.iter().map(String::as_str).collect();
     let answer = match words[..] {
@@ -40,11 +41,12 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         ["lso", place] => ask::lso(cluster, place, time).await?,
         ["leader", place] => ask::leader(cluster, place).await?,
         ["acl", principal, operation, resource] => {
-            ask::acl(cluster, [principal, operation, resource], host, parsed.values("member-of"))
+            ask::acl(cluster, principal, operation, resource, host, parsed.values("member-of"))
                 .await?
         }
         _ => return Err(Failure::misread(QUESTIONS)),
     };
+
     let answer = with_server(answer, parsed);
     say(&if parsed.has("json") { format!("{}\n", answer.json()) } else { answer.text() });
     Ok(if answer.causes.is_empty() { 0 } else { FAILED })
@@ -67,7 +69,7 @@ fn with_server(mut answer: Answer, parsed: &Parsed) -> Answer {
 fn completed(step: &str, options: &str) -> String {
     let Some((before, command)) = step.split_once("vltava ") else { return step.to_owned() };
     let words = if command.starts_with("cluster status") { 2 } else { 1 };
-    let end = command.match_indices(' ').nth(words - 1).map_or(command.len(), |(at, _)| at);
+    let end = command.match_indices(' ').nth(words - 1).map_or(command.len(), |(index, _)| index);
     let (name, rest) = command.split_at(end);
     format!("{before}vltava {name} {options}{rest}")
 }

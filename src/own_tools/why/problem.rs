@@ -4,14 +4,14 @@ use vltava_operations::why::Cause;
 use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// Why a replica is offline, by the `problems` that its broker reports. The metadata also shows a replica as offline
-/// that only lacks room or a key.
-pub(super) fn of_offline(id: NodeId, place: &TopicPartition, problems: &[Problem]) -> Cause {
-    let find = |code| problems.iter().find(|it| (it.node, it.code) == (id, code));
+/// Says why the replica on broker `id` is offline, from the `problems` that brokers report. They are
+/// needed because the metadata also shows a replica as offline that only lacks room or a key.
+pub(super) fn offline_cause(id: NodeId, place: &TopicPartition, problems: &[Problem]) -> Cause {
+    let find = |code| problems.iter().find(|problem| (problem.node, problem.code) == (id, code));
     let seen = format!("{place}: its replica there is offline");
-    let passing =
+    let temporary =
         [Code::DiskFull, Code::DiskHangs, Code::MasterKeyMissing].into_iter().find_map(find);
-    match (passing.and_then(cause), find(Code::DiskFailed)) {
+    match (temporary.and_then(cause), find(Code::DiskFailed)) {
         (Some(cause), None) => Cause { evidence: vec![seen], ..cause },
         (_, Some(failed)) => Cause::new(format!("a log directory of broker {id} has failed"))
             .seen(format!("{seen}, and {}", failed.text))
@@ -20,7 +20,9 @@ pub(super) fn of_offline(id: NodeId, place: &TopicPartition, problems: &[Problem
                 "replace the disk only if no partition is without a leader: vltava cluster status",
             ),
         (None, None) => Cause::new(format!("broker {id} cannot use its replica"))
-            .seen(find(Code::NotLeading).map_or(seen, |it| format!("{place}: {}", it.text)))
+            .seen(
+                find(Code::NotLeading).map_or(seen, |problem| format!("{place}: {}", problem.text)),
+            )
             .next(format!("look for the reason in the log of broker {id}")),
     }
 }
@@ -32,7 +34,7 @@ pub(super) fn cause(problem: &Problem) -> Option<Cause> {
         Code::DiskFull => Cause::new(format!("broker {id} takes no records: its disk is full"))
             .next("enlarge the disk, or move other files off it; no restart is needed")
             .next("see what uses the space: vltava log-dirs --describe")
-.next("delete topics or lower retention.ms only where nobody needs the records any more"),
+            .next("delete topics or lower retention.ms only where nobody needs the records any more"),
         Code::DiskHangs => Cause::new(format!("a disk of broker {id} does not answer"))
             .next("look at the volume, and at the kernel's log of that machine")
             .next("its replicas have handed over leadership where others are in sync, and return by themselves"),
@@ -55,7 +57,7 @@ mod tests {
     #[test]
     fn only_a_reported_failure_counts_as_a_broken_disk() {
         let told =
-            |problems: &[Problem]| of_offline(0, &TopicPartition::new("t", 0), problems).what;
+            |problems: &[Problem]| offline_cause(0, &TopicPartition::new("t", 0), problems).what;
         assert_eq!(told(&[Problem::has_failed("/a")]), "a log directory of broker 0 has failed");
         assert!(told(&[Problem::no_room("/a")]).ends_with("its disk is full"));
         assert_eq!(told(&[Problem::has_failed("/a").on(1)]), "broker 0 cannot use its replica");

@@ -39,23 +39,26 @@ pub(super) struct Target<'a> {
     pub(super) master: Option<(Arc<str>, MasterKeys)>,
 }
 
-fn about(path: &Path) -> impl Fn(io::Error) -> Failure {
+/// Returns a function that turns an I/O error into a failure that names `path`.
+fn io_failure(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::new(format!("{}: {error}", path.display()))
 }
 
 impl<'a> Target<'a> {
-    /// The partition in `dir`, or the reason why it must not get the records of the topic `source`.
+    /// Checks that the partition in `dir` may get the records of the topic `source`. The inner error
+    /// says why it must be left alone.
     pub(super) fn check(
         dir: &'a Path,
         at: &'a TopicPartition,
         source: TopicId,
     ) -> Result<Result<Self, &'static str>, Failure> {
-        for entry in Disk.list(dir).map_err(about(dir))? {
+        for entry in Disk.list(dir).map_err(io_failure(dir))? {
             let Some(base) = names::offset(&entry.name, names::LOG) else { continue };
-            if base > 0 || Disk.len(&dir.join(&entry.name)).map_err(about(dir))? > 0 {
+            if base > 0 || Disk.len(&dir.join(&entry.name)).map_err(io_failure(dir))? > 0 {
                 return Ok(Err("it is not empty"));
             }
         }
+
         Ok(match partition_metadata::read(&Disk, dir).map_err(failed)? {
             None => Err("it has no topic id"),
             // Refuse the original topic: its other replicas may have the same offsets, with the real epochs and
@@ -74,7 +77,9 @@ impl<'a> Target<'a> {
         survey: Survey,
         tell: Tell<'_>,
     ) -> Result<bool, Failure> {
-        survey.notes.iter().cloned().for_each(tell);
+        for note in &survey.notes {
+            tell(note.clone());
+        }
         let bytes = survey.plan.bytes();
         if let Some(volume) = Disk.volume(self.dir).filter(|volume| volume.free < bytes) {
             return Err(Failure::new(format!(
@@ -82,16 +87,17 @@ impl<'a> Target<'a> {
                 self.at, volume.free
             )));
         }
+
         // Build the log in a directory named like a deleted partition's, which the node removes after a crash.
         let aside = self.dir.with_file_name(names::deleted(self.at, self.id));
         let _ = Disk.remove_dir(&aside);
-        Disk.create_dir(&aside).map_err(about(&aside))?;
+        Disk.create_dir(&aside).map_err(io_failure(&aside))?;
         let outcome = self.fill_aside(&aside, archive, survey, tell).await;
         let _ = Disk.remove_dir(&aside);
         outcome
     }
 
-    /// Makes the new log in `dir`.
+    /// Creates the new log in `dir`.
     fn open(&self, dir: &Path, log_start_offset: Offset, now: Millis) -> Result<Log, Failure> {
         let owner = Owner { topic_id: Some(self.id), ..Owner::default() };
         let (encryption_key, keys) = self.master.clone().unzip();
@@ -104,6 +110,8 @@ impl<'a> Target<'a> {
             .map_err(failed)
     }
 
+    /// Builds the log inside the directory `aside`, and then swaps it with the empty partition.
+    /// Returns `false` if offsets are, or may be, missing.
     async fn fill_aside(
         &self,
         aside: &Path,
@@ -111,33 +119,35 @@ impl<'a> Target<'a> {
         survey: Survey,
         tell: Tell<'_>,
     ) -> Result<bool, Failure> {
-        let user = |path: &Path| std::fs::metadata(path).map(|found| found.uid()).ok();
-        if user(aside) != user(self.dir) {
+        let owner = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.uid()).ok();
+        if owner(aside) != owner(self.dir) {
             return Err(Failure::new(format!(
                 "{} belongs to another user: run this as the node's user",
                 self.dir.display()
             )));
         }
+
         let Survey { keys, mut plan, has_damage, .. } = survey;
-        let new = aside.join(names::partition(self.at));
+        let new_dir = aside.join(names::partition(self.at));
         let now = Clock::System.now();
-        let log = self.open(&new, plan.start, now)?;
+        let log = self.open(&new_dir, plan.start, now)?;
         let mut writer = Writer { log, next: plan.start, batches: 0, now };
         let mut is_whole = !has_damage;
         let end = plan.ends.iter().copied().max().unwrap_or(0);
+
         while let Some(part) = plan.part_at(writer.next) {
             if part.offsets.start > writer.next {
                 tell(missing(&(writer.next..part.offsets.start)));
                 writer.abort_transactions(part.offsets.start, tell)?;
                 is_whole = false;
             }
+
             let key = &keys[part.copy];
             if let Some(following) = plan.part_at(part.offsets.end) {
                 archive.prefetch(&keys[following.copy]);
             }
-            if let Err(damage) =
-                writer.copy(archive, key, &part, plan.copies[part.copy].offsets.end).await?
-            {
+            let segment_end = plan.copies[part.copy].offsets.end;
+            if let Err(damage) = writer.copy(archive, key, &part, segment_end).await? {
                 tell(format!(
                     "the remote segment {} is left out from offset {} on: {damage}",
                     name(key),
@@ -147,6 +157,7 @@ impl<'a> Target<'a> {
                 plan.ends[part.copy] = 0;
             }
         }
+
         if writer.next < end {
             tell(missing(&(writer.next..end)));
             is_whole = false;
@@ -155,17 +166,20 @@ impl<'a> Target<'a> {
             tell("stays empty: it has no intact remote segment".to_owned());
             return Ok(is_whole);
         }
+
         let last = writer.log.log_end_offset() - 1;
-        writer.finish(&new, tell)?;
+        writer.finish(&new_dir, tell)?;
         let log_dir = aside.parent().unwrap_or(aside);
-        let moved =
-            Disk.rename(self.dir, &aside.join("empty")).and_then(|()| Disk.rename(&new, self.dir));
-        moved.and_then(|()| Disk.fsync_dir(log_dir)).map_err(about(self.dir))?;
+        let moved = Disk
+            .rename(self.dir, &aside.join("empty"))
+            .and_then(|()| Disk.rename(&new_dir, self.dir));
+        moved.and_then(|()| Disk.fsync_dir(log_dir)).map_err(io_failure(self.dir))?;
         tell(format!("offsets {} to {last} are restored", plan.start));
         Ok(is_whole)
     }
 }
 
+/// Appends batches to the new log.
 struct Writer {
     log: Log,
     /// The next offset to restore.
@@ -176,8 +190,10 @@ struct Writer {
 }
 
 impl Writer {
-    /// Appends an offset range of a remote segment as a new local segment, up to the first damage, which it returns.
-    /// The remote segment ends before `end`.
+    /// Appends the offsets of `part` from the remote segment `key` as a new local segment. `end` is
+    /// the offset after the last one of that remote segment.
+    ///
+    /// Stops at the first damage, which is the inner error. The outer error ends the command.
     async fn copy(
         &mut self,
         archive: &Archive,
@@ -187,10 +203,10 @@ impl Writer {
     ) -> Result<Result<(), Error>, Failure> {
         self.next = part.offsets.start;
         let mut position = 0;
-        let mut least = key.start_offset;
+        let mut min_offset = key.start_offset;
         let mut is_first = true;
         while self.next < part.offsets.end {
-            let bytes = match batches(archive, key, position, least..end).await {
+            let bytes = match batches(archive, key, position, min_offset..end).await {
                 Ok(Some(bytes)) => bytes,
                 // The segment ends early: compaction before the topic was tiered may have removed its last records.
                 Ok(None) => {
@@ -200,8 +216,9 @@ impl Writer {
                 Err(error) if is_damage(&error) => return Ok(Err(error)),
                 Err(error) => return Err(error.into()),
             };
+
             position += bytes.len() as u64;
-            let mut taken = Vec::new();
+            let mut to_append = Vec::new();
             let mut is_in_order = true;
             for batch in split(&bytes).flatten() {
                 let first = batch.header().base_offset;
@@ -211,21 +228,23 @@ impl Writer {
                 if !is_in_order {
                     break;
                 }
-                least = last + 1;
+                min_offset = last + 1;
                 if first >= self.next && last < part.offsets.end {
-                    let at = taken.len();
-                    taken.extend_from_slice(batch.bytes());
-                    taken[at..][EPOCH].fill(0);
+                    let start = to_append.len();
+                    to_append.extend_from_slice(batch.bytes());
+                    to_append[start..][EPOCH].fill(0);
                     self.batches += 1;
                 }
-                self.next = self.next.max(least.min(part.offsets.end));
+                self.next = self.next.max(min_offset.min(part.offsets.end));
             }
-            if !taken.is_empty() {
+
+            if !to_append.is_empty() {
                 // Roll a new segment, unless the log is empty: its first segment always begins at the log start.
-                if std::mem::take(&mut is_first) && self.log.size() > 0 {
+                if is_first && self.log.size() > 0 {
                     self.log.roll(Some(part.offsets.start), self.now).map_err(failed)?;
                 }
-                self.log.append_as_follower(&taken.into(), NONE, self.now).map_err(failed)?;
+                is_first = false;
+                self.log.append_as_follower(&to_append.into(), NONE, self.now).map_err(failed)?;
             }
             if !is_in_order {
                 return Ok(Err(Error::Damaged(
@@ -247,6 +266,7 @@ impl Writer {
             })
             .collect();
         open.sort_unstable();
+
         for (first, id, epoch, time) in open {
             let offset = self.log.log_end_offset();
             if offset >= limit {
@@ -255,9 +275,12 @@ impl Writer {
                     "{why}. Use --newest-bytes to begin after the gap"
                 )));
             }
-            let builder = BatchBuilder::new().base_offset(offset).partition_leader_epoch(0);
-            let mut builder =
-                builder.producer(id, epoch, NO_SEQUENCE).transactional(true).control(true);
+            let mut builder = BatchBuilder::new()
+                .base_offset(offset)
+                .partition_leader_epoch(0)
+                .producer(id, epoch, NO_SEQUENCE)
+                .transactional(true)
+                .control(true);
             let marker = EndTxnMarker { coordinator_epoch: 0 }.encode();
             builder.append(time, Some(&ControlType::Abort.key()), Some(&marker));
             self.log.append_as_follower(&builder.build(), NONE, self.now).map_err(failed)?;
@@ -274,26 +297,28 @@ impl Writer {
     fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
         self.abort_transactions(Offset::MAX, tell)?;
         self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
-        let last = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));
+        let snapshot_path = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));
         drop(self.log);
-        let mut found = 0;
+
+        let mut read_back = 0;
         scan(dir, 0, |_| {
-            found += 1;
+            read_back += 1;
             ControlFlow::Continue(())
         })?;
-        if found != self.batches {
+        if read_back != self.batches {
             let dir = dir.display();
             let written = self.batches;
             return Err(Failure::new(format!(
-                "{dir} has {found} of the {written} batches written"
+                "{dir} has {read_back} of the {written} batches written"
             )));
         }
-        for entry in Disk.list(dir).map_err(about(dir))? {
+
+        for entry in Disk.list(dir).map_err(io_failure(dir))? {
             if entry.name.ends_with(names::SNAPSHOT) {
-                Disk.remove(&dir.join(entry.name)).map_err(about(dir))?;
+                Disk.remove(&dir.join(entry.name)).map_err(io_failure(dir))?;
             }
         }
-        replace(&Disk, &last, &snapshot::encode(std::iter::empty()), Durability::All)
-            .map_err(about(dir))
+        replace(&Disk, &snapshot_path, &snapshot::encode(std::iter::empty()), Durability::All)
+            .map_err(io_failure(dir))
     }
 }

@@ -76,6 +76,8 @@ pub(super) fn is_meant(args: &[String]) -> bool {
     args.iter().any(|arg| arg == "--from-tiered" || arg.starts_with("--from-tiered="))
 }
 
+/// Runs one of the steps, depending on the options: lists the remote segments, creates the topics in
+/// a running cluster, fills the partitions of a stopped node, or verifies the result.
 pub(super) fn run(args: &[String]) -> i32 {
     command::execute(&PROGRAM, args, async |parsed| {
         let newest_bytes = command::number(parsed, "newest-bytes")?.map(i64::unsigned_abs);
@@ -83,19 +85,22 @@ pub(super) fn run(args: &[String]) -> i32 {
         let archive = open(&settings)?;
         let topics = topics_in(&archive, parsed).await?;
         if parsed.has("list") {
-            return list(&archive, &topics, newest_bytes).await.map(|()| 0);
+            list(&archive, &topics, newest_bytes).await?;
+            return Ok(0);
         }
+
         let (chosen, mut is_whole) = choose(topics, parsed.values("topic-id"))?;
         if parsed.has("verify") {
             is_whole &= verify(parsed, &archive, &chosen, newest_bytes).await?;
             return Ok(if is_whole { 0 } else { FAILED });
         }
+
         let named = parsed.value("encryption-key");
         let key = key_for_records(named, &settings, archive.is_encrypted())?;
         if parsed.has("bootstrap-server") {
             let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
             let tags = masked_tags(&mut cluster, &chosen, parsed.value("masked-tags")).await?;
-            make(&mut cluster, &chosen, named, tags).await?;
+            create_topics(&mut cluster, &chosen, named, tags).await?;
         } else {
             is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;
         }
@@ -115,8 +120,10 @@ fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
     Ok(sources.settings().map_err(failed)?.0)
 }
 
-/// The master key for the restored records. The bucket does not record which topics had one, so the operator must name
-/// it if the remote segments are encrypted: only then can an encrypted topic have been tiered.
+/// Returns the name of the master key for the restored records. `named` is `--encryption-key`.
+///
+/// The bucket does not record which topics had a key. So the operator must name it if the remote
+/// segments are encrypted, since only then can an encrypted topic have been tiered.
 fn key_for_records<'a>(
     named: Option<&'a str>,
     settings: &'a BTreeMap<String, String>,
@@ -125,7 +132,9 @@ fn key_for_records<'a>(
     let value = |key: &str| settings.get(key).map(|text| text.trim());
     match named.or(value("log.encryption.key").and_then(master_key)) {
         Some(name) => Ok(master_key(name)),
-        None if are_copies_encrypted && value(KEYS_LOCATION).is_some_and(|it| !it.is_empty()) => {
+        None if are_copies_encrypted
+            && value(KEYS_LOCATION).is_some_and(|path| !path.is_empty()) =>
+        {
             Err(Failure::misread(
                 "the topics may have been encrypted at rest: name their master key by --encryption-key, or none",
             ))
@@ -141,18 +150,21 @@ fn master_keys(settings: &BTreeMap<String, String>) -> Result<MasterKeys, Failur
     Ok(MasterKeys::of(keys.map_err(Failure::new)?))
 }
 
+/// Opens the tiered storage that a node's `settings` describe.
 fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
     let class = "remote.log.storage.manager.class.name";
     let class =
         settings.get(class).ok_or_else(|| Failure::new(format!("the settings lack {class}")))?;
     let prefix = settings.get("remote.log.storage.manager.impl.prefix");
     let prefix = prefix.map_or("rsm.config.", |prefix| prefix.trim());
-    let own = settings
+    let storage_settings = settings
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
+
     // Without master keys, each remote segment of an encrypted topic reports the key that it needs.
     let masters = master_keys(settings).unwrap_or_default();
-    let settings = Settings::parse(class, prefix, &own.collect_map()).map_err(Failure::new)?;
+    let settings =
+        Settings::parse(class, prefix, &storage_settings.collect_map()).map_err(Failure::new)?;
     // Use no cache directory: the configured one may belong to a running node.
     let dependencies =
         Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
@@ -161,6 +173,7 @@ fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
     Ok(archive)
 }
 
+/// Lists the topics in the store that match `--topics`. Fails if there are none.
 async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure> {
     let wanted = IncludeList::new(parsed.value("topics").unwrap_or(".*"))?;
     let mut topics = Topics::new();
@@ -176,7 +189,8 @@ async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure
     }
 }
 
-/// Chooses one topic id per name. Also returns whether no name was left out for having several ids.
+/// Chooses one topic id for each name. Where the store has several, exactly one must be in `ids`.
+/// Also returns whether every name got an id.
 fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
     let is_known = |id: &&String| {
         topics.values().flat_map(BTreeMap::keys).any(|known| known.to_string() == **id)
@@ -184,27 +198,30 @@ fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
     if let Some(id) = ids.iter().find(|id| !is_known(id)) {
         return Err(Failure::new(format!("the store has no such topic with the id {id}")));
     }
+
     let mut chosen = Chosen::new();
     let mut is_whole = true;
     for (name, mut candidates) in topics {
-        let all = command::list(candidates.keys());
+        let all_ids = command::list(candidates.keys());
         if candidates.len() > 1 {
             candidates.retain(|id, _| ids.contains(&id.to_string()));
         }
-        match candidates.pop_first().filter(|_| candidates.is_empty()) {
-            Some(one) => drop(chosen.insert(name, one)),
-            None => {
-                complain(&format!(
-                    "{name} is left out: the store has several topics of this name ({all}). --list shows them, and \
-                     --topic-id chooses one\n"
-                ));
-                is_whole = false;
-            }
+        if candidates.len() == 1
+            && let Some(only) = candidates.pop_first()
+        {
+            chosen.insert(name, only);
+        } else {
+            complain(&format!(
+                "{name} is left out: the store has several topics of this name ({all_ids}). --list shows them, and \
+                 --topic-id chooses one\n"
+            ));
+            is_whole = false;
         }
     }
     Ok((chosen, is_whole))
 }
 
+/// Prints for each partition which offsets a restore would bring back, and what it would leave out.
 async fn list(
     archive: &Archive,
     topics: &Topics,
@@ -214,29 +231,35 @@ async fn list(
         for (id, partitions) in candidates {
             tell(format!("{name}, with the id {id}:"));
             for partition in partitions {
-                let at = TopicPartition::new(name.clone(), *partition);
-                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
-                let (gaps, Survey { plan, mut notes, modified, .. }) = (survey.gaps(), survey);
+                let place = TopicPartition::new(name.clone(), *partition);
+                let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
+                let gaps = survey.gaps();
+                let Survey { plan, mut notes, modified, .. } = survey;
                 let parts = plan.parts();
+
                 if let (Some(first), Some(last)) = (parts.first(), parts.last()) {
                     let from = first.offsets.start;
                     let to = last.offsets.end - 1;
                     let bytes = plan.bytes();
                     let time = time::iso(modified);
                     tell(format!(
-                        "  {at}: offsets {from} to {to}, {bytes} bytes, last written {time}"
+                        "  {place}: offsets {from} to {to}, {bytes} bytes, last written {time}"
                     ));
                 }
                 notes.extend(gaps.iter().map(plan::missing));
-                notes.iter().for_each(|note| tell(format!("  {at}: {note}")));
+                for note in notes {
+                    tell(format!("  {place}: {note}"));
+                }
             }
         }
     }
     Ok(())
 }
 
-/// The masked tags for the restored topics. The bucket does not record them, so the operator must name them if the
-/// topics' schemas have tags.
+/// Returns the `masked.tags` for the restored topics. `named` is `--masked-tags`.
+///
+/// The bucket does not record the setting, so the operator must name the tags if the topics' schemas
+/// have any.
 async fn masked_tags<'a>(
     cluster: &mut Cluster,
     chosen: &Chosen,
@@ -245,7 +268,8 @@ async fn masked_tags<'a>(
     if named.is_some() {
         return Ok(named.filter(|tags| *tags != "none"));
     }
-    let may_count = |subject: &&str| {
+
+    let may_apply = |subject: &&str| {
         let topic = subject.rsplit_once('-').map(|(topic, _)| topic);
         // A subject that is named after its record may be any topic's.
         topic.is_none_or(|topic| chosen.contains_key(topic))
@@ -254,8 +278,8 @@ async fn masked_tags<'a>(
         Ok(state) => state
             .tagged_subjects()
             .into_iter()
-            .find(may_count)
-            .map(|it| format!("the subject '{it}' has tags")),
+            .find(may_apply)
+            .map(|subject| format!("the subject '{subject}' has tags")),
         Err(error) => Some(format!("the schemas cannot be read ({error})")),
     };
     if let Some(why) = why {
@@ -268,7 +292,7 @@ async fn masked_tags<'a>(
 }
 
 /// Creates the topics with their master `key` and masked `tags`, and has the brokers create their directories.
-async fn make(
+async fn create_topics(
     cluster: &mut Cluster,
     chosen: &Chosen,
     key: Option<&str>,
@@ -279,30 +303,34 @@ async fn make(
         .into_iter()
         .chain(key.map(|name| ("encryption.key", name)))
         .chain(tags.map(|tags| (MASKED_TAGS, tags)));
-    let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
-        name: name.clone(),
-        // A second replica would be empty, and if it became leader the filled one would be truncated.
-        replication_factor: 1,
-        configs: configs
-            .clone()
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect_map(),
-        partitions: vec![
-            Partition::default();
-            partitions.last().map_or(1, |last| *last as usize + 1)
-        ],
-        ..Topic::default()
-    };
-    let topics: Vec<_> = chosen.iter().map(topic).collect();
+    let describe_topic =
+        |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
+            name: name.clone(),
+            // A second replica would be empty, and if it became leader the filled one would be truncated.
+            replication_factor: 1,
+            configs: configs
+                .clone()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect_map(),
+            partitions: vec![
+                Partition::default();
+                partitions.last().map_or(1, |last| *last as usize + 1)
+            ],
+            ..Topic::default()
+        };
+
+    let topics: Vec<_> = chosen.iter().map(describe_topic).collect();
     create(cluster, &topics.iter().collect::<Vec<_>>(), None).await?;
+
+    // Listing the end offset proves that the leader has opened the partition.
     let mut brokers = BTreeSet::new();
     for topic in &topics {
         for partition in (0..).take(topic.partitions.len()) {
-            let at = TopicPartition::new(topic.name.clone(), partition);
+            let place = TopicPartition::new(topic.name.clone(), partition);
             let opened = cluster.retry(async |cluster| {
-                let leader = cluster.find_leader(&at).await?;
-                let end = list_offset(cluster, &at, LATEST, 0).await;
-                end.map(|_| leader).inspect_err(|_| cluster.forget_leader(&at))
+                let leader = cluster.find_leader(&place).await?;
+                let end = list_offset(cluster, &place, LATEST, 0).await;
+                end.map(|_| leader).inspect_err(|_| cluster.forget_leader(&place))
             });
             brokers.insert(opened.await?);
         }
@@ -312,6 +340,7 @@ async fn make(
             counted(topic.partitions.len(), "partition")
         ));
     }
+
     if !brokers.is_empty() {
         tell(format!(
             "Do not write to these topics yet. On each of the brokers {}: stop it, run this command without \
@@ -322,7 +351,8 @@ async fn make(
     Ok(())
 }
 
-/// Fills the empty partitions of a stopped node. Returns false if offsets are missing, or a partition is left out.
+/// Fills the empty partitions of a stopped node, encrypting with the master key `key` if there is one.
+/// Returns `false` if offsets are missing, or if a partition is left out.
 async fn fill_node(
     archive: &Archive,
     chosen: &Chosen,
@@ -334,6 +364,7 @@ async fn fill_node(
         Some(name) => Some((Arc::<str>::from(name), master_keys(settings)?)),
         None => None,
     };
+
     let dirs = settings
         .get("log.dirs")
         .or_else(|| settings.get("log.dir"))
@@ -342,29 +373,33 @@ async fn fill_node(
     if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
         return Err(Failure::new(format!("{} of log.dirs is not a directory", missing.display())));
     }
+
     // The log manager locks the directories, so that no node starts meanwhile.
     let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default());
     let node = node.map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
+
+    let mut partition_dirs = node.discover().map_err(failed)?;
+    partition_dirs.sort_by(|a, b| a.path.cmp(&b.path));
     let mut is_whole = true;
-    let mut found = node.discover().map_err(failed)?;
-    found.sort_by(|a, b| a.path.cmp(&b.path));
     let mut count = 0;
-    for dir in found {
-        let Directory::Partition(at) = dir.kind else { continue };
-        let Some((id, _)) = chosen.get(&at.topic).filter(|(_, all)| all.contains(&at.partition))
-        else {
+    for dir in partition_dirs {
+        let Directory::Partition(place) = dir.kind else { continue };
+        let Some((id, partitions)) = chosen.get(&place.topic) else { continue };
+        if !partitions.contains(&place.partition) {
             continue;
-        };
+        }
+
         count += 1;
-        let tell = |line: String| tell(format!("{at}: {line}"));
-        match Target::check(&dir.path, &at, *id)? {
+        let tell = |line: String| tell(format!("{place}: {line}"));
+        match Target::check(&dir.path, &place, *id)? {
             Ok(mut target) => {
                 target.master.clone_from(&master);
-                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
                 is_whole &= target.fill(archive, survey, &tell).await?;
             }
             Err(why) => {
-                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                // An earlier run may have filled it, which counts as success.
+                let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
                 let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
                 let has = if is_filled { "has" } else { "lacks" };
                 tell(format!("left as it is: {why}. It {has} the records of its remote segments"));
@@ -375,6 +410,7 @@ async fn fill_node(
             }
         }
     }
+
     if count == 0 {
         let dir = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
         check_nothing_is_due(
@@ -386,7 +422,8 @@ async fn fill_node(
     Ok(is_whole)
 }
 
-/// For a node with no partition to restore: fails unless its metadata in `dir` assigns the topics to other brokers.
+/// Checks a node on which no partition was found to restore. Fails unless its metadata log in `dir`
+/// knows the topics, and assigns them to other brokers.
 fn check_nothing_is_due(
     dir: PathBuf,
     chosen: &Chosen,
@@ -413,7 +450,8 @@ fn check_nothing_is_due(
     Ok(())
 }
 
-/// Whether the running cluster serves the records of all remote segments.
+/// Prints for each partition whether the running cluster serves the records of its remote segments.
+/// Returns `true` if all do.
 async fn verify(
     parsed: &Parsed,
     archive: &Archive,
@@ -423,21 +461,22 @@ async fn verify(
     if !parsed.has("bootstrap-server") {
         return Err(Failure::misread("--verify needs --bootstrap-server"));
     }
+
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     let mut is_whole = true;
     for (name, (id, partitions)) in chosen {
         cluster.metadata(Some(std::slice::from_ref(name)), false).await?;
         for partition in partitions {
-            let at = TopicPartition::new(name.clone(), *partition);
-            let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
-            let problem = if cluster.has(&at) {
-                proof::problem_in_cluster(&mut cluster, &at, archive, &survey).await?
+            let place = TopicPartition::new(name.clone(), *partition);
+            let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
+            let problem = if cluster.has(&place) {
+                proof::problem_in_cluster(&mut cluster, &place, archive, &survey).await?
             } else {
                 Some("the cluster has no such partition".to_owned())
             };
             is_whole &= problem.is_none();
             tell(format!(
-                "{at}: {}",
+                "{place}: {}",
                 problem.as_deref().unwrap_or("it serves the records of its remote segments")
             ));
         }

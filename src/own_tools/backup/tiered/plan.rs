@@ -1,8 +1,9 @@
 //! Chooses among the remote segments of a partition. Pure.
 //!
-//! Remote segments overlap after a change of leader, and after an unclean election some have records that the log has
-//! truncated. Each has the leader epochs of its log. Those of the latest leader are the partition's history, and a
-//! segment counts as far as it agrees with them.
+//! Remote segments overlap after a change of leader, and after an unclean election some have records
+//! that the log has since truncated. Each remote segment carries the leader epochs of the log that
+//! it came from. The epochs of the latest leader count as the partition's history, and a segment is
+//! used as far as it agrees with them.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -28,6 +29,7 @@ pub(super) struct Part {
     pub(super) offsets: Range<Offset>,
 }
 
+/// Decides which offsets to take from which remote segment.
 pub(super) struct Plan {
     pub(super) copies: Vec<Facts>,
     /// For each remote segment, the end of its usable offsets.
@@ -58,9 +60,11 @@ fn history(copies: &[Facts]) -> Epochs {
     });
     let mut history = Epochs::new();
     for copy in latest_first {
-        let (epoch, start) = history.first().copied().unwrap_or((LeaderEpoch::MAX, Offset::MAX));
-        let earlier =
-            copy.epochs.iter().filter(|one| one.0 <= epoch && one.1 < start.min(copy.offsets.end));
+        let (first_epoch, first_start) =
+            history.first().copied().unwrap_or((LeaderEpoch::MAX, Offset::MAX));
+        let earlier = copy.epochs.iter().filter(|&&(epoch, start)| {
+            epoch <= first_epoch && start < first_start.min(copy.offsets.end)
+        });
         history.splice(..0, earlier.copied());
     }
     history
@@ -71,7 +75,7 @@ fn agreed_end(copy: &Facts, history: &Epochs) -> Offset {
     let changes = copy.epochs.iter().chain(history).map(|(_, start)| *start);
     let differs = |offset: &Offset| {
         let both = epoch_at(&copy.epochs, *offset).zip(epoch_at(history, *offset));
-        copy.offsets.contains(offset) && both.is_some_and(|(own, known)| own != known)
+        copy.offsets.contains(offset) && both.is_some_and(|(epoch, expected)| epoch != expected)
     };
     changes.chain([copy.offsets.start]).filter(differs).min().unwrap_or(copy.offsets.end)
 }
@@ -82,6 +86,9 @@ impl Plan {
         let history = history(&copies);
         let ends = copies.iter().map(|copy| agreed_end(copy, &history)).collect();
         let mut plan = Self { copies, ends, start: 0 };
+
+        // Move the start back from the newest part for as long as the size allows, but take at
+        // least one part.
         let mut bytes = 0;
         for (newer, part) in plan.parts().iter().rev().enumerate() {
             bytes += plan.copies[part.copy].bytes;
@@ -93,7 +100,8 @@ impl Plan {
         plan
     }
 
-    /// The range of a remote segment to restore from `offset`, or after a gap there; the one that reaches furthest.
+    /// Returns the part to restore from `offset` on, or after the gap that begins there. Among
+    /// remote segments that start equally early, it picks the one that reaches furthest.
     pub(super) fn part_at(&self, offset: Offset) -> Option<Part> {
         let parts = self.copies.iter().zip(&self.ends).enumerate().map(|(copy, (facts, end))| {
             Part { copy, offsets: facts.offsets.start.max(offset)..*end }

@@ -19,26 +19,28 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 
 pub(super) const INCOMPLETE: &str = "remote segments are damaged or missing: --list names them";
 
-/// Calls `see` with each batch in `dir`, from the segment with `from` on. Fails at a damaged one.
+/// Calls `visit` with each batch in `dir`, from the segment that has the offset `from` on. Fails at a
+/// damaged batch.
 pub(super) fn scan(
     dir: &Path,
     from: Offset,
-    mut see: impl FnMut(&BatchHeader) -> ControlFlow<()>,
+    mut visit: impl FnMut(&BatchHeader) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
     let wrong = |path: &Path, why: &dyn std::fmt::Display| {
         Failure::new(format!("{}: {why}", path.display()))
     };
-    let all = segments(dir).map_err(|error| wrong(dir, &error))?;
-    let first = all.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
-    for (base, _) in all.into_iter().skip(first) {
+
+    let listed = segments(dir).map_err(|error| wrong(dir, &error))?;
+    let first = listed.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
+    for (base, _) in listed.into_iter().skip(first) {
         let path = dir.join(names::file(base, names::LOG));
         let file = Disk::open_to_read(&path).map_err(|error| wrong(&path, &error))?;
         let end = file.len().map_err(|error| wrong(&path, &error))?;
         let mut scanner = Scanner::batches(&*file, 0, end, base);
-        while let Some(found) = scanner.next_header().map_err(|bad| wrong(&path, &bad))? {
-            let batch = scanner.batch(&found).map_err(|bad| wrong(&path, &bad))?;
+        while let Some(entry) = scanner.next_header().map_err(|bad| wrong(&path, &bad))? {
+            let batch = scanner.batch(&entry).map_err(|bad| wrong(&path, &bad))?;
             batch.check_crc().map_err(|error| wrong(&path, &error))?;
-            if see(&found.header).is_break() {
+            if visit(&entry.header).is_break() {
                 return Ok(());
             }
         }
@@ -59,7 +61,8 @@ async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader
                 _ => break,
             };
             let mut headers = split(&bytes).flatten().map(|batch| *batch.header());
-            if let Some(header) = headers.find(|one| part.offsets.contains(&one.base_offset)) {
+            if let Some(header) = headers.find(|header| part.offsets.contains(&header.base_offset))
+            {
                 return Ok(Some(header));
             }
             position += bytes.len() as u64;
@@ -70,9 +73,15 @@ async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader
 
 /// Whether two batches are the same, apart from their leader epochs and their encryption.
 fn is_same(a: &BatchHeader, b: &BatchHeader) -> bool {
-    let facts = |it: &BatchHeader| {
-        let offsets = (it.base_offset, it.last_offset_delta, it.records_count);
-        (offsets, it.base_timestamp, it.max_timestamp, it.producer_id, it.base_sequence)
+    let facts = |header: &BatchHeader| {
+        let offsets = (header.base_offset, header.last_offset_delta, header.records_count);
+        (
+            offsets,
+            header.base_timestamp,
+            header.max_timestamp,
+            header.producer_id,
+            header.base_sequence,
+        )
     };
     facts(a) == facts(b)
 }
@@ -99,31 +108,34 @@ pub(super) async fn is_filled(
 /// The reason why the cluster does not serve the records of these remote segments; none if it does.
 pub(super) async fn problem_in_cluster(
     cluster: &mut Cluster,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     archive: &Archive,
     survey: &Survey,
 ) -> Result<Option<String>, Failure> {
-    let (parts, Some(wanted)) = (survey.plan.parts(), sample(archive, survey).await?) else {
-        return Ok(survey.has_damage.then(|| INCOMPLETE.to_owned()));
+    let parts = survey.plan.parts();
+    let Some(wanted) = sample(archive, survey).await? else {
+        return Ok(if survey.has_damage { Some(INCOMPLETE.to_owned()) } else { None });
     };
-    let start = offset(cluster, at, EARLIEST).await?;
-    let end = offset(cluster, at, LATEST).await?;
-    let first = match Reader::new(at).fetch(cluster, wanted.base_offset, 1).await {
+
+    let start = offset(cluster, partition, EARLIEST).await?;
+    let end = offset(cluster, partition, LATEST).await?;
+    let first = match Reader::new(partition).fetch(cluster, wanted.base_offset, 1).await {
         _ if end == 0 => return Ok(Some("it is empty: fill it on its broker".to_owned())),
         Err(error) if is_out_of_range(&error) => None,
         fetched => fetched?.first,
     };
+    if first.is_none_or(|first| !is_same(&first, &wanted)) {
+        return Ok(Some("its records differ from those of its remote segments".to_owned()));
+    }
+
     let copied = survey.plan.start..parts.last().map_or(0, |last| last.offsets.end);
-    Ok(if first.is_none_or(|first| !is_same(&first, &wanted)) {
-        Some("its records differ from those of its remote segments".to_owned())
-    } else if start > copied.start || end < copied.end {
-        Some(format!(
+    if start > copied.start || end < copied.end {
+        return Ok(Some(format!(
             "it has the offsets {start} to {}, but its remote segments have {} to {}",
             end - 1,
             copied.start,
             copied.end - 1
-        ))
-    } else {
-        survey.lacks_offsets().then(|| INCOMPLETE.to_owned())
-    })
+        )));
+    }
+    Ok(if survey.lacks_offsets() { Some(INCOMPLETE.to_owned()) } else { None })
 }

@@ -43,7 +43,7 @@ impl Survey {
     /// The ranges of offsets between the remote segments that none of them has.
     pub(super) fn gaps(&self) -> Vec<Range<Offset>> {
         let parts = self.plan.parts();
-        let between = parts.windows(2).map(|two| two[0].offsets.end..two[1].offsets.start);
+        let between = parts.windows(2).map(|pair| pair[0].offsets.end..pair[1].offsets.start);
         between.filter(|gap| !gap.is_empty()).collect()
     }
 
@@ -52,13 +52,15 @@ impl Survey {
         self.has_damage || !self.gaps().is_empty()
     }
 
+    /// Reads the metadata of a partition's remote segments, and plans which of them to restore. With
+    /// `newest_bytes`, only the newest segments that fit into that size are planned.
     pub(super) async fn read(
         archive: &Archive,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         id: TopicId,
         newest_bytes: Option<u64>,
     ) -> Result<Self, Error> {
-        let listed = archive.list(&at.topic, id, at.partition).await?;
+        let listed = archive.list(&partition.topic, id, partition.partition).await?;
         let modified = listed.iter().map(|copy| copy.modified).max().unwrap_or(0);
         let (complete, unfinished): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|copy| copy.is_complete);
@@ -68,15 +70,16 @@ impl Survey {
             .iter()
             .map(|copy| note(&copy.key, "is left out: it is not complete"))
             .collect();
+
         let mut keys = Vec::new();
         let mut copies = Vec::new();
         let mut has_damage = false;
-        for some in complete.chunks(AT_A_TIME) {
-            let tasks: Vec<_> = some
+        for batch in complete.chunks(AT_A_TIME) {
+            let tasks: Vec<_> = batch
                 .iter()
-                .map(|copy| tokio::spawn(facts(archive.clone(), copy.key.clone())))
+                .map(|copy| tokio::spawn(read_facts(archive.clone(), copy.key.clone())))
                 .collect();
-            for (copy, task) in some.iter().zip(tasks) {
+            for (copy, task) in batch.iter().zip(tasks) {
                 match task.await.map_err(|error| Error::Unavailable(error.to_string()))? {
                     Ok(facts) => {
                         keys.push(copy.key.clone());
@@ -90,9 +93,13 @@ impl Survey {
                 }
             }
         }
+
+        // Report each segment that is not taken whole.
         let plan = Plan::new(copies, newest_bytes);
         let mut taken_from = vec![None; keys.len()];
-        plan.parts().iter().for_each(|part| taken_from[part.copy] = Some(part.offsets.start));
+        for part in plan.parts() {
+            taken_from[part.copy] = Some(part.offsets.start);
+        }
         for (((key, copy), end), from) in
             keys.iter().zip(&plan.copies).zip(&plan.ends).zip(taken_from)
         {
@@ -106,20 +113,23 @@ impl Survey {
     }
 }
 
-async fn facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
+/// Reads the offsets, the leader epochs and the size of a remote segment.
+async fn read_facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
     let text = archive.index(&key, IndexKind::LeaderEpochs).await?.unwrap_or_default();
     let entry = |words: &[&str]| Some((words.first()?.parse().ok()?, words.get(1)?.parse().ok()?));
-    let epochs: Option<Epochs> = checkpoint::decode(&text, entry).ok();
-    let epochs = epochs.filter(|epochs| epochs.is_sorted_by(|a, b| a.0 <= b.0 && a.1 <= b.1));
-    let epochs =
-        epochs.ok_or_else(|| Error::Damaged("its leader epochs cannot be read".to_owned()))?;
+    let epochs: Epochs = checkpoint::decode(&text, entry)
+        .ok()
+        .filter(|epochs: &Epochs| epochs.is_sorted_by(|a, b| a.0 <= b.0 && a.1 <= b.1))
+        .ok_or_else(|| Error::Damaged("its leader epochs cannot be read".to_owned()))?;
+
     let last = match archive.stated_end(&key).await? {
         Some(last) => Some(last),
         None => last_offset(&archive, &key).await?,
     };
     // Limit the last offset, to leave room for the abort markers that a restore may append.
-    let last = last.filter(|last| (key.start_offset..Offset::MAX / 2).contains(last));
-    let last = last.ok_or_else(|| Error::Damaged("it has no valid last offset".to_owned()))?;
+    let last = last
+        .filter(|last| (key.start_offset..Offset::MAX / 2).contains(last))
+        .ok_or_else(|| Error::Damaged("it has no valid last offset".to_owned()))?;
     Ok(Facts { offsets: key.start_offset..last + 1, epochs, bytes: archive.size(&key).await? })
 }
 
@@ -135,7 +145,8 @@ async fn last_offset(archive: &Archive, key: &SegmentKey) -> Result<Option<Offse
     Ok(last)
 }
 
-/// Some valid batches of a remote segment from `position` on, which must lie within `offsets`. None at its end.
+/// Reads some valid batches of a remote segment from the byte `position` on. They must lie within
+/// `offsets`. Returns `None` at the end of the segment.
 pub(super) async fn batches(
     archive: &Archive,
     key: &SegmentKey,
@@ -146,8 +157,10 @@ pub(super) async fn batches(
     if bytes.is_empty() {
         return Ok(None);
     }
+
+    // Read the first batch whole, together with the next header, which confirms the offsets of a
+    // batch that follows a gap.
     let left = archive.size(key).await? - position;
-    // The next header confirms the offsets of a batch that follows a gap.
     let first = split(&bytes).next_size().filter(|size| *size as u64 <= left);
     if let Some(size) = first.filter(|size| *size + BatchHeader::SIZE > bytes.len()) {
         bytes = archive.read(key, position, size + BatchHeader::SIZE).await?;

@@ -8,16 +8,16 @@ use serde_json::json;
 
 use super::{PAUSE, chosen, complain, print, report};
 use crate::command::{self, FAILED, Failure};
-use crate::takeover::check::report::{Level, some};
+use crate::takeover::check::report::{Level, list_some};
 use vltava_client::mirrors::{self, questions};
 use vltava_client::{ClientError, Cluster};
 use vltava_operations::switch::{self, Failed, Order, Sides, Standing, Switcher};
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_protocol::mirrors::switch::{Stage, Switch};
 use vltava_tools::argparse::Parsed;
 
-/// Half of the time after which Java's producer gives up a commit.
+/// The default of `--timeout`: half of the time after which Java's producer gives up a commit.
 const TIMEOUT_SECONDS: u64 = 30;
 /// The longest wait for the first fetch of the reversed mirrors.
 const REVERSAL_MAX: Duration = Duration::from_secs(30);
@@ -37,6 +37,8 @@ fn end(parsed: &Parsed, state: &str, text: &str) -> Result<i32, Failure> {
     Ok(0)
 }
 
+/// Runs `--switch` for the link `name`. Depending on how far the two clusters are, it begins a new
+/// switch, resumes one, or cancels it. `cluster` is the destination.
 pub(super) async fn switch(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -44,36 +46,38 @@ pub(super) async fn switch(
 ) -> Result<i32, Failure> {
     let link = super::link(cluster, name).await?;
     let mut source = super::source(parsed, &link)?;
-    let theirs = questions::side(&mut source).await.map_err(|error| match error {
+    let source_side = questions::side(&mut source).await.map_err(|error| match error {
         ClientError::Unsupported(_) => Failure::new(NO_FENCE),
         error => crate::link::at_source(error),
     })?;
-    let sides = Sides { source: theirs, destination: questions::side(cluster).await? };
+    let sides = Sides { source: source_side, destination: questions::side(cluster).await? };
+
     let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
     if sides.source.id == sides.destination.id
-        || topics.iter().any(|it| it.mirror.source_cluster != sides.source.id)
+        || topics.iter().any(|described| described.mirror.source_cluster != sides.source.id)
     {
         let id = &sides.source.id;
         return Err(Failure::new(format!(
             "the cluster {id} is not the source of '{name}', or has this cluster's id"
         )));
     }
-    topics.retain(|one| one.mirror.phase != Phase::Stopped);
-    let mut topics = Vec::from_iter(topics.into_iter().map(|one| one.topic));
+    topics.retain(|described| described.mirror.phase != Phase::Stopped);
+    let mut topics = Vec::from_iter(topics.into_iter().map(|described| described.topic));
     topics.sort_unstable();
-    let (known, is_decided) = match sides.standing() {
+
+    let (current, is_decided) = match sides.standing() {
         Standing::Opposed => {
             return Err(Failure::new(
                 "a switch in the other direction is under way: finish it first",
             ));
         }
-        _ if parsed.has("cancel") => return cancel(parsed, [&mut source, cluster], &sides).await,
+        _ if parsed.has("cancel") => return cancel(parsed, &mut source, cluster, &sides).await,
         Standing::Cancelled(_) => {
             return Err(Failure::new("the last switch is only half taken back: add --cancel"));
         }
         Standing::Idle(_)
             if topics.is_empty()
-                && sides.of_destination().is_some_and(|it| it.stage == Stage::Serving) =>
+                && sides.of_destination().is_some_and(|switch| switch.stage == Stage::Serving) =>
         {
             return end(
                 parsed,
@@ -82,50 +86,66 @@ pub(super) async fn switch(
             );
         }
         Standing::Idle(serial) => {
-            return begin(parsed, [&mut source, cluster], (&sides, &link), (serial, topics)).await;
+            return begin(parsed, &mut source, cluster, &sides, &link, serial, topics).await;
         }
-        Standing::Undecided(known) => (known, false),
-        Standing::Decided(known) => (known, true),
+        Standing::Undecided(current) => (current, false),
+        Standing::Decided(current) => (current, true),
     };
-    if known.link != name || (!is_decided && known.terms.topics != switch::checksum_of(&topics)) {
+
+    if current.link != name || (!is_decided && current.terms.topics != switch::checksum_of(&topics))
+    {
         return Err(Failure::new(
             "a switch of other topics is under way: repeat its command, or add --cancel",
         ));
     }
-    resume(parsed, [&mut source, cluster], &sides, (known, topics)).await
+    resume(parsed, &mut source, cluster, &sides, current, topics).await
 }
 
+/// Finishes the switch `current` that an earlier command has begun, or without `--execute` describes it.
 async fn resume(
     parsed: &Parsed,
-    [source, cluster]: [&mut Cluster; 2],
+    source: &mut Cluster,
+    cluster: &mut Cluster,
     sides: &Sides,
-    (known, topics): (Switch, Vec<String>),
+    current: Switch,
+    topics: Vec<String>,
 ) -> Result<i32, Failure> {
     if !parsed.has("execute") {
-        let back = match known.stage {
+        let back = match current.stage {
             Stage::Awaiting => "--cancel --execute takes it back",
             _ => "It cannot be taken back any more",
         };
         let text = format!("A switch is under way. --execute finishes it. {back}.\n");
         return end(parsed, "unfinished", &text);
     }
-    let reverse_link = match sides.of_source().filter(|it| it.serial == known.serial) {
-        Some(theirs) => theirs.link.clone(),
+
+    let reverse_link = match sides.of_source().filter(|switch| switch.serial == current.serial) {
+        Some(at_source) => at_source.link.clone(),
         None => plan::await_reverse_link(source, sides).await?,
     };
-    let order =
-        Order { serial: known.serial, link: known.link, reverse_link, topics, terms: known.terms };
-    execute(parsed, [source, cluster], &order).await
+    let order = Order {
+        serial: current.serial,
+        link: current.link,
+        reverse_link,
+        topics,
+        terms: current.terms,
+    };
+    execute(parsed, source, cluster, &order).await
 }
 
+/// Plans a new switch and prints the plan. With `--execute`, and if there is no obstacle, creates the
+/// reverse link if it is missing, and runs the switch.
 async fn begin(
     parsed: &Parsed,
-    [source, cluster]: [&mut Cluster; 2],
-    (sides, link): (&Sides, &Link),
-    wanted: (i64, Vec<String>),
+    source: &mut Cluster,
+    cluster: &mut Cluster,
+    sides: &Sides,
+    link: &Link,
+    serial: i64,
+    topics: Vec<String>,
 ) -> Result<i32, Failure> {
-    let plan = Box::pin(plan::make(parsed, [source, cluster], (sides, link), wanted)).await?;
-    let is_refused = plan.report.findings.of(Level::Obstacle).next().is_some();
+    let plan = Box::pin(plan::make(parsed, source, cluster, sides, link, serial, topics)).await?;
+    let is_refused = plan.report.findings.with_level(Level::Obstacle).next().is_some();
     if is_refused || !parsed.has("execute") {
         let last = if is_refused { "Nothing has changed.\n" } else { DRY };
         print(
@@ -135,6 +155,7 @@ async fn begin(
         );
         return Ok(if is_refused { FAILED } else { 0 });
     }
+
     if !parsed.has("json") {
         super::say(&plan.report.text());
     }
@@ -142,12 +163,14 @@ async fn begin(
         mirrors::create(source, new).await?;
         plan::await_reverse_link(source, sides).await?;
     }
-    execute(parsed, [source, cluster], &plan.order).await
+    execute(parsed, source, cluster, &plan.order).await
 }
 
+/// Runs the switch, waits for the reversed mirror, and prints the result.
 async fn execute(
     parsed: &Parsed,
-    [source, cluster]: [&mut Cluster; 2],
+    source: &mut Cluster,
+    cluster: &mut Cluster,
     order: &Order,
 ) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
@@ -162,13 +185,14 @@ async fn execute(
              Run this command again, or with --cancel"
         )),
     })?;
+
     let refused = switcher.refused_for;
     await_reversal(source, &order.reverse_link).await;
     let pause =
         refused.map(|time| format!(" Writes were refused for {:.1} s.", time.as_secs_f64()));
     let json = json!({
         "state": "switched",
-        "refused_ms": refused.map(|it| it.as_millis() as u64),
+        "refused_ms": refused.map(|time| time.as_millis() as u64),
         "reverse_mirror": order.reverse_link,
     });
     print(parsed, &json, &format!("Switched.{}\n", pause.unwrap_or_default()));
@@ -180,23 +204,10 @@ async fn await_reversal(source: &mut Cluster, link: &str) {
     let began = Instant::now();
     loop {
         let why = match mirrors::describe(source, None).await {
-            Ok(all) => {
-                let own = all
-                    .iter()
-                    .filter(|it| it.mirror.link == link && it.mirror.phase == Phase::Mirroring);
-                let mut each =
-                    own.flat_map(|it| it.partitions.iter().map(|status| (&it.topic, status)));
-                let Some((topic, status)) =
-                    each.find(|(_, it)| it.lag().is_none() || it.problem.is_some())
-                else {
-                    return;
-                };
-                format!(
-                    "{topic}-{}: {}",
-                    status.partition,
-                    report::problem(status).unwrap_or("It has fetched nothing.")
-                )
-            }
+            Ok(topics) => match reversal_problem(&topics, link) {
+                Some(why) => why,
+                None => return,
+            },
             Err(error) => error.to_string(),
         };
         if began.elapsed() >= REVERSAL_MAX {
@@ -206,45 +217,66 @@ async fn await_reversal(source: &mut Cluster, link: &str) {
     }
 }
 
+/// Describes the first partition that `link` should mirror, but does not copy yet.
+fn reversal_problem(topics: &[Described], link: &str) -> Option<String> {
+    for Described { topic, mirror, partitions } in topics {
+        if mirror.link != link || mirror.phase != Phase::Mirroring {
+            continue;
+        }
+        if let Some(status) =
+            partitions.iter().find(|status| status.lag().is_none() || status.problem.is_some())
+        {
+            let why = report::problem(status).unwrap_or("It has fetched nothing.");
+            return Some(format!("{topic}-{}: {why}", status.partition));
+        }
+    }
+    None
+}
+
+/// Takes the switch back, if the destination has not decided to open yet.
 async fn cancel(
     parsed: &Parsed,
-    [source, cluster]: [&mut Cluster; 2],
+    source: &mut Cluster,
+    cluster: &mut Cluster,
     sides: &Sides,
 ) -> Result<i32, Failure> {
-    let late = || {
+    let too_late = || {
         Failure::new(
             "this cluster has taken over: finish the switch without --cancel, and then switch back",
         )
     };
-    let serial = match sides.of_destination().map(|it| (it.stage, it.serial)) {
+    let serial = match sides.of_destination().map(|switch| (switch.stage, switch.serial)) {
         Some((Stage::Awaiting | Stage::Cancelled, serial)) => serial,
-        Some((Stage::Opening | Stage::Serving, _)) => return Err(late()),
+        Some((Stage::Opening | Stage::Serving, _)) => return Err(too_late()),
         _ => return end(parsed, "idle", "No switch is under way.\n"),
     };
+
     if !parsed.has("execute") {
         return end(parsed, "unfinished", &format!("The switch can be taken back.\n{DRY}"));
     }
     if Box::pin(Switcher::new(source, cluster, &tell).cancel(serial)).await.map_err(Failure::new)? {
         end(parsed, "cancelled", "The switch is taken back: the source takes writes as before.\n")
     } else {
-        Err(late())
+        Err(too_late())
     }
 }
 
+/// Runs `--unfence`: prints what it would lift, and with `--execute` lifts it.
 pub(super) async fn unfence(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let side = questions::side(cluster).await?;
-    let fenced =
-        some(side.topics.iter().filter(|(_, it)| it.fence.is_some()).map(|(name, _)| name));
+    let fenced = list_some(
+        side.topics.iter().filter(|(_, topic)| topic.fence.is_some()).map(|(name, _)| name),
+    );
     let mut text = String::new();
-    text.extend(
-        (!fenced.is_empty()).then(|| format!("These topics take writes again: {fenced}.\n")),
-    );
-    text.extend(
-        side.moved_to
-            .map(|link| format!("Clients are no longer sent on to the source of '{link}'.\n")),
-    );
-    let open = side.switches.iter().filter(|(_, it)| it.stage.is_under_way());
+    if !fenced.is_empty() {
+        text += &format!("These topics take writes again: {fenced}.\n");
+    }
+    if let Some(link) = side.moved_to {
+        text += &format!("Clients are no longer sent on to the source of '{link}'.\n");
+    }
+    let open = side.switches.iter().filter(|(_, switch)| switch.stage.is_under_way());
     text.extend(open.map(|(peer, _)| format!("The switch with the cluster {peer} is given up.\n")));
+
     if text.is_empty() {
         return end(parsed, "idle", "Nothing is fenced, and no client is sent on.\n");
     }

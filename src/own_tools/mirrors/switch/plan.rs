@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::command::{Failure, counted};
 use crate::link;
 use crate::mirrors::{SPREAD_MAX, properties};
-use crate::takeover::check::report::{Findings, Level, Report, some};
+use crate::takeover::check::report::{Findings, Level, Report, list_some};
 use vltava_client::Cluster;
 use vltava_client::admin::settings::{self, GROUP, Scope};
 use vltava_client::admin::transactions::of_producers;
@@ -15,7 +15,6 @@ use vltava_operations::switch::{self, Order, Sides};
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
 use vltava_protocol::mirrors::questions::{AdmitsQuestion, LoginsQuestion, PeersQuestion};
 use vltava_protocol::mirrors::switch::Terms;
-use vltava_protocol::wire::messages::describe_transactions::TransactionState;
 use vltava_runtime::pause::Pause;
 use vltava_tools::argparse::Parsed;
 
@@ -26,16 +25,22 @@ pub(super) struct Plan {
     pub(super) report: Report,
 }
 
+/// Plans the switch of `topics` with the number `serial`, and finds its obstacles. `cluster` is the
+/// destination. Apart from running a round of the link's sync, it changes nothing.
 pub(super) async fn make(
     parsed: &Parsed,
-    [source, cluster]: [&mut Cluster; 2],
-    (sides, link): (&Sides, &Link),
-    (serial, topics): (i64, Vec<String>),
+    source: &mut Cluster,
+    cluster: &mut Cluster,
+    sides: &Sides,
+    link: &Link,
+    serial: i64,
+    topics: Vec<String>,
 ) -> Result<Plan, Failure> {
-    // The check must not find what the next round would mend. It reports a round that fails.
+    // Sync first, so that the check does not find what the next round would mend. If the round
+    // fails, the check reports that.
     let _ = switch::sync(cluster, &link.name, false).await;
     let (mut findings, is_blind) =
-        link::findings(parsed, [source, cluster], link, Some(&topics)).await?;
+        link::findings(parsed, source, cluster, link, Some(&topics)).await?;
     if is_blind && !parsed.has("allow-unchecked") {
         findings.obstacle(
             "rights",
@@ -44,6 +49,7 @@ pub(super) async fn make(
             "see --allow-unchecked",
         );
     }
+
     let moves_clients = sides.left_behind(&topics).is_empty();
     let terms = Terms {
         topics: switch::checksum_of(&topics),
@@ -52,11 +58,12 @@ pub(super) async fn make(
         kept_listeners: parsed
             .values("keep-listener")
             .iter()
-            .map(|it| it.to_ascii_uppercase())
+            .map(|listener| listener.to_ascii_uppercase())
             .collect(),
     };
+
     let peers = peers(source).await?;
-    let (reverse_link, new_link) = match reaching(&peers, sides) {
+    let (reverse_link, new_link) = match find_reverse_link(&peers, sides) {
         Some(name) => (name, None),
         None => {
             let new = new_link(parsed, cluster, link, &peers, &mut findings)?;
@@ -64,31 +71,35 @@ pub(super) async fn make(
         }
     };
     let order = Order { serial, link: link.name.clone(), reverse_link, topics, terms };
+
     let is_chosen = parsed.has("topics") || parsed.has("exclude");
     judge_topics(&mut findings, sides, &order, is_chosen);
     if moves_clients || !is_chosen {
-        judge_clients(&mut findings, [source, cluster], &order.terms).await?;
-        judge_group_settings(&mut findings, [source, cluster]).await?;
+        judge_clients(&mut findings, source, cluster, &order.terms).await?;
+        judge_group_settings(&mut findings, source, cluster).await?;
     }
-    let subject =
-        steps([source, cluster].map(|it| it.bootstrap().join(",")), &order, new_link.is_some());
+    let from = source.bootstrap().join(",");
+    let to = cluster.bootstrap().join(",");
+    let subject = describe_steps(&from, &to, &order, new_link.is_some());
     Ok(Plan { order, new_link, report: Report { subject, findings, estimate: None } })
 }
 
+/// For each link of the source: the id of the cluster that it reaches, or why it reaches none.
 type Peers = BTreeMap<String, Result<String, String>>;
 
 async fn peers(source: &mut Cluster) -> Result<Peers, Failure> {
     Ok(questions::ask(source, &PeersQuestion).await.map_err(link::at_source)?.peers)
 }
 
-fn reaching(peers: &Peers, sides: &Sides) -> Option<String> {
+fn find_reverse_link(peers: &Peers, sides: &Sides) -> Option<String> {
     peers
         .iter()
         .find(|(_, id)| id.as_ref() == Ok(&sides.destination.id))
         .map(|(name, _)| name.clone())
 }
 
-/// The source's link to the destination, which may be a moment old.
+/// Returns the name of the source's link to the destination. It waits a moment, because the link may
+/// have just been created.
 pub(super) async fn await_reverse_link(
     source: &mut Cluster,
     sides: &Sides,
@@ -96,7 +107,7 @@ pub(super) async fn await_reverse_link(
     let mut pause = Pause::until(SPREAD_MAX);
     loop {
         let peers = peers(source).await?;
-        if let Some(name) = reaching(&peers, sides) {
+        if let Some(name) = find_reverse_link(&peers, sides) {
             return Ok(name);
         }
         if !pause.again().await {
@@ -105,13 +116,17 @@ pub(super) async fn await_reverse_link(
                 .filter_map(|(name, id)| Some(format!("'{name}': {}", id.as_ref().err()?)));
             return Err(Failure::new(format!(
                 "nothing is switched: no link of the source reaches this cluster. {}",
-                some(why)
+                list_some(why)
             )));
         }
     }
 }
 
-/// The reversed link has the filters of the present one. The operator's own login is never stored in a cluster.
+/// Builds the link that the source needs to mirror the destination, and adds an obstacle if it would
+/// not work.
+///
+/// It has the filters of the present `link`, and its login comes from `--mirror-config`. The
+/// operator's own login is never stored in a cluster.
 fn new_link(
     parsed: &Parsed,
     cluster: &Cluster,
@@ -124,9 +139,10 @@ fn new_link(
     new.settings.retain(|key, _| key.starts_with("mirror.") && key != SCHEMAS_TOPIC);
     new.settings.insert(BOOTSTRAP.to_owned(), cluster.bootstrap().join(","));
     new.settings.extend(properties(parsed, "mirror-config")?);
+
     let place = format!("the source's cluster mirror '{}'", new.name);
-    if let Some(known) = peers.get(&new.name) {
-        let why = known.clone().err().unwrap_or_else(|| "It leads to another one.".to_owned());
+    if let Some(peer) = peers.get(&new.name) {
+        let why = peer.clone().err().unwrap_or_else(|| "It leads to another one.".to_owned());
         let next =
             "change it with --alter at the source; its user needs DescribeConfigs on this cluster";
         findings.obstacle("link", place, format!("it does not reach this cluster: {why}"), next);
@@ -143,6 +159,7 @@ fn new_link(
     Ok(new)
 }
 
+/// Adds the findings about which topics move. `is_chosen` says that the user has selected a part.
 fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen: bool) {
     let left = sides.left_behind(&order.topics);
     if !left.is_empty() {
@@ -157,15 +174,20 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
         findings.add(
             level,
             "clients",
-            some(left),
+            list_some(left),
             "they stay at the source, so it cannot send its clients on",
             next,
         );
     }
+
     let takes_writes = |name: &&String| {
-        sides.source.topics.get(*name).is_some_and(|it| !it.is_mirrored && it.fence.is_none())
+        sides
+            .source
+            .topics
+            .get(*name)
+            .is_some_and(|topic| !topic.is_mirrored && topic.fence.is_none())
     };
-    let others = some(order.topics.iter().filter(|name| !takes_writes(name)));
+    let others = list_some(order.topics.iter().filter(|name| !takes_writes(name)));
     if !others.is_empty() {
         findings.obstacle(
             "topics",
@@ -174,6 +196,7 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
             "leave them out with --exclude",
         );
     }
+
     if sides
         .destination
         .moved_to
@@ -188,10 +211,11 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
             "switch all topics back first, or see --unfence",
         );
     }
+
     let remote = findings
-        .of(Level::Difference)
-        .filter(|it| it.kind == "remote-storage")
-        .map(|it| it.place.clone());
+        .with_level(Level::Difference)
+        .filter(|finding| finding.kind == "remote-storage")
+        .map(|finding| finding.place.clone());
     for place in Vec::from_iter(remote) {
         findings.obstacle(
             "topics",
@@ -202,16 +226,18 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
     }
 }
 
+/// Adds the reasons why the source's clients could not go on at the destination.
 async fn judge_clients(
     findings: &mut Findings,
-    [source, cluster]: [&mut Cluster; 2],
+    source: &mut Cluster,
+    cluster: &mut Cluster,
     terms: &Terms,
 ) -> Result<(), Failure> {
-    let theirs = ask_all(source, &LoginsQuestion).await;
-    let mut logins = theirs.joined.logins;
+    let at_source = ask_all(source, &LoginsQuestion).await;
+    let mut logins = at_source.joined.logins;
     logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
-    let ours = ask_all(cluster, &AdmitsQuestion(logins)).await;
-    for error in theirs.errors.into_iter().chain(ours.errors) {
+    let at_destination = ask_all(cluster, &AdmitsQuestion(logins)).await;
+    for error in at_source.errors.into_iter().chain(at_destination.errors) {
         findings.obstacle(
             "clients",
             "a broker",
@@ -219,7 +245,7 @@ async fn judge_clients(
             "see vltava cluster status",
         );
     }
-    for why in ours.joined.refusals {
+    for why in at_destination.joined.refusals {
         findings.obstacle(
             "clients",
             "a connected client",
@@ -227,12 +253,21 @@ async fn judge_clients(
             "add what is missing, or stop the client: vltava clients shows it",
         );
     }
-    let theirs = of_producers(source, Vec::new()).await?;
-    let ours = of_producers(cluster, Vec::new()).await?;
-    let is_shared = |(id, (_, own)): &(&i64, &(_, TransactionState))| {
-        theirs.get(id).is_some_and(|it| it.1.transactional_id != own.transactional_id)
+
+    let source_producers = of_producers(source, Vec::new()).await?;
+    let destination_producers = of_producers(cluster, Vec::new()).await?;
+    let is_shared = |id, transactional_id: &String| {
+        source_producers
+            .get(id)
+            .is_some_and(|(_, other)| other.transactional_id != *transactional_id)
     };
-    let shared = some(ours.iter().filter(is_shared).map(|(_, (_, own))| &own.transactional_id));
+    let shared = list_some(
+        destination_producers
+            .iter()
+            .map(|(id, (_, state))| (id, &state.transactional_id))
+            .filter(|&(id, transactional_id)| is_shared(id, transactional_id))
+            .map(|(_, transactional_id)| transactional_id),
+    );
     if !shared.is_empty() {
         let cause = "these transactional ids are older than the link, and share their producer ids with some of the source";
         findings.obstacle(
@@ -242,6 +277,7 @@ async fn judge_clients(
             "restart their producers here, or run vltava transactions forceTerminateTransaction",
         );
     }
+
     if terms.moves_schemas {
         let cause = "HTTP is not sent on: the source's registry still serves schemas, but registers no new ones";
         findings.difference(
@@ -254,19 +290,30 @@ async fn judge_clients(
     Ok(())
 }
 
-/// No link copies these, and without them a share group could skip records, or get aborted ones.
+/// Adds an obstacle for each setting of a group that only the source has. No link copies these
+/// settings, and without them a share group could skip records, or get aborted ones.
 async fn judge_group_settings(
     findings: &mut Findings,
-    [source, cluster]: [&mut Cluster; 2],
+    source: &mut Cluster,
+    cluster: &mut Cluster,
 ) -> Result<(), Failure> {
     for group in settings::resources(source, GROUP).await.map_err(link::at_source)? {
-        let theirs =
+        let at_source =
             settings::describe(source, GROUP, &group, Scope::All).await.map_err(link::at_source)?;
-        let ours = settings::describe(cluster, GROUP, &group, Scope::All).await?;
-        for one in theirs.into_iter().filter(|it| it.config_source == ConfigSource::Group.code()) {
-            if !ours.iter().any(|it| it.name == one.name && it.value == one.value) {
-                let cause =
-                    format!("only the source has {}={}", one.name, one.value.unwrap_or_default());
+        let at_destination = settings::describe(cluster, GROUP, &group, Scope::All).await?;
+        for setting in at_source
+            .into_iter()
+            .filter(|config| config.config_source == ConfigSource::Group.code())
+        {
+            if !at_destination
+                .iter()
+                .any(|config| config.name == setting.name && config.value == setting.value)
+            {
+                let cause = format!(
+                    "only the source has {}={}",
+                    setting.name,
+                    setting.value.unwrap_or_default()
+                );
                 findings.obstacle(
                     "groups",
                     &group,
@@ -279,10 +326,12 @@ async fn judge_group_settings(
     Ok(())
 }
 
-fn steps([from, to]: [String; 2], order: &Order, is_new: bool) -> String {
+/// Returns the heading of the plan with its numbered steps. `is_new` says that the reverse link has
+/// yet to be created.
+fn describe_steps(from: &str, to: &str, order: &Order, is_new: bool) -> String {
     let Order { link, reverse_link, topics, terms, .. } = order;
     let count = counted(topics.len(), "topic");
-    let names = some(topics);
+    let names = list_some(topics);
     let fence = format!("The source lets open transactions end, and fences {count}: {names}.");
     let which = if is_new { "the new" } else { "its" };
     let reverse =

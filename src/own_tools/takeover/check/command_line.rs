@@ -28,20 +28,28 @@ impl CommandLine {
         let main = arguments.iter().position(|argument| argument == MAIN);
         let is_vltava = main.is_none()
             && (program.contains("vltava") || program.starts_with("kafka-server-start"));
-        let command = arguments
-            .get(1)
-            .filter(|word| is_vltava && matches!(word.as_str(), "server" | "server-start"));
-        // Fall back to the first `.properties` argument: other Kafka distributions have other main classes.
-        let by_file =
-            || arguments.iter().position(|it| !it.starts_with('-') && it.ends_with(".properties"));
-        let begin = main.map(|at| at + 1).or(command.map(|_| 2)).or_else(by_file);
-        let (before, own) = arguments.split_at(begin.unwrap_or(arguments.len()));
+        let has_server_command = is_vltava
+            && arguments
+                .get(1)
+                .is_some_and(|word| matches!(word.as_str(), "server" | "server-start"));
+
+        // Find where the node's own arguments begin. Other Kafka distributions have other main
+        // classes, so fall back to the first `.properties` argument.
+        let begin = match main {
+            Some(index) => Some(index + 1),
+            None if has_server_command => Some(2),
+            None => arguments
+                .iter()
+                .position(|word| !word.starts_with('-') && word.ends_with(".properties")),
+        };
+        let (jvm_arguments, node_arguments) = arguments.split_at(begin.unwrap_or(arguments.len()));
+
         let mut line =
-            Self { is_vltava, is_node: main.is_some() || command.is_some(), ..Self::default() };
-        let mut own = own.iter();
-        while let Some(argument) = own.next() {
+            Self { is_vltava, is_node: main.is_some() || has_server_command, ..Self::default() };
+        let mut node_arguments = node_arguments.iter();
+        while let Some(argument) = node_arguments.next() {
             let pair = match argument.strip_prefix("--override") {
-                Some("") => own.next().map(String::as_str),
+                Some("") => node_arguments.next().map(String::as_str),
                 Some(rest) => rest.strip_prefix('='),
                 None if argument.starts_with('-') => continue,
                 None => {
@@ -53,17 +61,23 @@ impl CommandLine {
                 line.overrides.insert(name.trim().to_owned(), value.trim().to_owned());
             }
         }
-        let of = |name: &str| words(variables.get(name).map_or("", String::as_str));
-        line.options =
-            [of("JAVA_TOOL_OPTIONS"), of("JDK_JAVA_OPTIONS"), before.to_vec(), of("_JAVA_OPTIONS")]
-                .concat();
+
+        // This is the order in which the JVM applies them.
+        let options_in = |name: &str| words(variables.get(name).map_or("", String::as_str));
+        line.options = [
+            options_in("JAVA_TOOL_OPTIONS"),
+            options_in("JDK_JAVA_OPTIONS"),
+            jvm_arguments.to_vec(),
+            options_in("_JAVA_OPTIONS"),
+        ]
+        .concat();
         line
     }
 
     /// The system properties, `-DNAME=VALUE`.
     pub(crate) fn switches(&self) -> BTreeMap<&str, &str> {
-        let all = self.options.iter().filter_map(|option| option.strip_prefix("-D"));
-        all.map(|switch| switch.split_once('=').unwrap_or((switch, ""))).collect_map()
+        let properties = self.options.iter().filter_map(|option| option.strip_prefix("-D"));
+        properties.map(|switch| switch.split_once('=').unwrap_or((switch, ""))).collect_map()
     }
 
     /// The agents, each with its file and its options.

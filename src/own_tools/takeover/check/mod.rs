@@ -88,24 +88,28 @@ pub(super) async fn obstacles_of_cluster(
     }
     let way = if back { Way::Back(None) } else { Way::In };
     judge::cluster::judge(&facts, way, &Settings::new(), &mut findings);
-    let line =
-        |found: &report::Finding| format!("{}: {}. Next: {}", found.place, found.cause, found.next);
+
+    let line = |finding: &report::Finding| {
+        format!("{}: {}. Next: {}", finding.place, finding.cause, finding.next)
+    };
     // Without the settings of topics, tiered and encrypted topics would go unnoticed.
     let unseen = facts
         .unknown
         .iter()
         .filter(|(part, _)| part == TOPIC_SETTINGS)
         .map(|(part, why)| format!("{part} are unknown: {why}"));
-    Ok(findings.of(Level::Obstacle).map(line).chain(unseen).collect())
+    Ok(findings.with_level(Level::Obstacle).map(line).chain(unseen).collect())
 }
 
+/// Examines the node's settings, directories, machine and process, and then the cluster, and prints
+/// the report.
 async fn check(parsed: &Parsed) -> Result<i32, Failure> {
-    let file = file_of(parsed)?;
-    let way = way_of(parsed)?;
+    let file = parse_file(parsed)?;
+    let way = parse_way(parsed)?;
     let named = named_cluster(parsed)?;
     let mut findings = Findings::default();
     let written = settings::Written::read(&file, parsed.values("override"))?;
-    let process = look::process::find(pid_of(parsed)?, &file, &written.log_dirs())?;
+    let process = look::process::find(parse_pid(parsed)?, &file, &written.log_dirs())?;
     let user = look::user::find(parsed.value("user"), process.as_ref())?;
     let mut loaded = settings::load(&written, process.as_ref(), way, &mut findings);
 
@@ -145,9 +149,10 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
 
 /// The check's exit code. `takeover --check` sees nothing else, so it is not 0 if the node's files went unexamined.
 fn exit_code(findings: &Findings, has_answered: bool) -> i32 {
-    const OF_FILES: [&str; 4] = ["setting", "directory", "metadata-log", "records"];
-    let is_blind = findings.of(Level::Unchecked).any(|found| OF_FILES.contains(&found.kind));
-    match findings.of(Level::Obstacle).next() {
+    const FILE_KINDS: [&str; 4] = ["setting", "directory", "metadata-log", "records"];
+    let is_blind =
+        findings.with_level(Level::Unchecked).any(|finding| FILE_KINDS.contains(&finding.kind));
+    match findings.with_level(Level::Obstacle).next() {
         Some(_) => FAILED,
         None if is_blind || !has_answered => UNANSWERED,
         None => 0,
@@ -176,7 +181,7 @@ impl Node {
         let metadata_time = stored.as_ref().map(|stored| stored.took).unwrap_or_default();
         Self {
             estimate: Some(Estimate::new(config, &dirs, &records, metadata_time, way)),
-            facts: stored.as_ref().map(Facts::of_log).unwrap_or_default(),
+            facts: stored.as_ref().map(Facts::from_log).unwrap_or_default(),
             image: stored.map(|stored| stored.image),
             dirs,
         }
@@ -189,21 +194,21 @@ fn subject(config: Option<&Config>, process: Option<&Process>, user: &User, way:
         let roles = config.get("process.roles").unwrap_or_default();
         format!("node {} ({roles})", config.node_id())
     });
-    let now = process.map_or(String::new(), |process| {
+    let current = process.map_or(String::new(), |process| {
         let program = if process.line.is_vltava { "Vltava" } else { "Kafka" };
         format!(", now {program} in process {}", process.pid)
     });
-    format!("{node}{now}: to be run by {} as user {}", way.successor(), user.name)
+    format!("{node}{current}: to be run by {} as user {}", way.successor(), user.name)
 }
 
-fn file_of(parsed: &Parsed) -> Result<PathBuf, Failure> {
+fn parse_file(parsed: &Parsed) -> Result<PathBuf, Failure> {
     match parsed.arguments.as_slice() {
         [file] => Ok(Path::new(file).to_owned()),
         _ => Err(Failure::misread("name one server.properties")),
     }
 }
 
-fn way_of(parsed: &Parsed) -> Result<Way, Failure> {
+fn parse_way(parsed: &Parsed) -> Result<Way, Failure> {
     match (parsed.has("back"), parsed.value("kafka")) {
         (false, None) => Ok(Way::In),
         (false, Some(_)) => Err(Failure::misread("--kafka is for --back")),
@@ -217,7 +222,7 @@ fn way_of(parsed: &Parsed) -> Result<Way, Failure> {
     }
 }
 
-fn pid_of(parsed: &Parsed) -> Result<Option<u32>, Failure> {
+fn parse_pid(parsed: &Parsed) -> Result<Option<u32>, Failure> {
     let pid = command::number(parsed, "pid")?;
     Ok(pid.map(|pid| u32::try_from(pid).unwrap_or(u32::MAX)))
 }

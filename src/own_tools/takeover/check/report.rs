@@ -102,16 +102,16 @@ impl Findings {
         self.0.retain(is_kept);
     }
 
-    pub(crate) fn of(&self, level: Level) -> impl Iterator<Item = &Finding> {
+    pub(crate) fn with_level(&self, level: Level) -> impl Iterator<Item = &Finding> {
         self.0.iter().filter(move |finding| finding.level == level)
     }
 }
 
 /// The first few of many names: `a, b, c, d, e and 7 more`.
-pub(crate) fn some<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
-    let mut all = all.into_iter();
-    let first = list(all.by_ref().take(NAMED_MAX));
-    match all.count() {
+pub(crate) fn list_some<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
+    let mut names = names.into_iter();
+    let first = list(names.by_ref().take(NAMED_MAX));
+    match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),
     }
@@ -127,11 +127,12 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Formats the findings by level, then the estimate, and a summary line.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{}\n\n", self.subject);
         for level in Level::ALL {
             let before = text.len();
-            for Finding { place, cause, next, .. } in self.findings.of(level) {
+            for Finding { place, cause, next, .. } in self.findings.with_level(level) {
                 text.push_str(&format!("{}: {place}: {cause}\n  next: {next}\n", level.name()));
             }
             if text.len() > before {
@@ -141,8 +142,9 @@ impl Report {
         if let Some(estimate) = &self.estimate {
             text.push_str(&format!("time: {}\n\n", estimate.lines().join("\n      ")));
         }
+
         let [obstacles, differences, unchecked] =
-            Level::ALL.map(|level| self.findings.of(level).count());
+            Level::ALL.map(|level| self.findings.with_level(level).count());
         let obstacles =
             if obstacles == 0 { "no obstacle".to_owned() } else { counted(obstacles, "obstacle") };
         let unchecked = match unchecked {
@@ -153,9 +155,9 @@ impl Report {
     }
 
     pub(crate) fn json(&self) -> Value {
-        let one = |found: &Finding| json!({"kind": found.kind, "place": found.place, "cause": found.cause, "next": found.next});
-        let [obstacles, differences, unchecked] =
-            Level::ALL.map(|level| self.findings.of(level).map(one).collect::<Vec<_>>());
+        let finding_json = |finding: &Finding| json!({"kind": finding.kind, "place": finding.place, "cause": finding.cause, "next": finding.next});
+        let [obstacles, differences, unchecked] = Level::ALL
+            .map(|level| self.findings.with_level(level).map(finding_json).collect::<Vec<_>>());
         json!({
             "ok": obstacles.is_empty(),
             "subject": self.subject,

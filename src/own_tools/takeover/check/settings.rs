@@ -9,8 +9,8 @@ use regex::Regex;
 use super::Way;
 use super::judge::{back, keys};
 use super::look::process::Process;
-use super::look::protection::{self, Protection};
-use super::report::{Findings, some};
+use super::look::protection;
+use super::report::{Findings, list_some};
 use crate::command::Failure;
 use vltava_config::{
     BrokenReference, Config, JAAS_FILE, Overlay, Sources, SwitchEffect, is_true, java_switch,
@@ -100,7 +100,8 @@ fn own_variables() -> Settings {
     std::env::vars_os().filter_map(text).collect_map()
 }
 
-/// Loads the configuration, and reports each mistake in it.
+/// Loads the configuration, and reports each mistake in it. `process` is the running node, if it was
+/// found; its overrides and system properties are taken into account.
 pub(crate) fn load(
     written: &Written,
     process: Option<&Process>,
@@ -109,39 +110,45 @@ pub(crate) fn load(
 ) -> Loaded {
     let mut sources = written.sources(own_variables());
     let place = written.path.display();
-    for (name, value) in keys::read_otherwise(&written.bytes, &place, way, findings) {
+    for (name, value) in keys::check_encoding(&written.bytes, &place, way, findings) {
         // Use Kafka's reading of the paths: that is where the running node has created the directories.
         if way == Way::In && DIRECTORIES.contains(&name.as_str()) {
             sources.overrides.insert(0, format!("{name}={value}"));
         }
     }
+
     if let Some(process) = process {
-        let missing = keys::overrides(&process.line.overrides, &written.settings, way, findings);
+        let missing =
+            keys::check_overrides(&process.line.overrides, &written.settings, way, findings);
         sources.overrides.extend(missing);
         compare_files(written, process, findings);
         compare_environments(written, process, way, findings);
     }
+
     let Some(mut settings) = resolve(sources, process, findings) else {
         return unloaded(Loaded::default(), findings);
     };
     if way == Way::In && strimzi::is_from_operator(&settings) {
         // The image adds this setting itself.
-        let theirs = process.and_then(|process| process.variables.clone());
-        let metrics = strimzi::metrics_listener(&settings, &theirs.unwrap_or_else(own_variables));
+        let node_variables = process.and_then(|process| process.variables.clone());
+        let metrics =
+            strimzi::metrics_listener(&settings, &node_variables.unwrap_or_else(own_variables));
         settings.extend(metrics.map(|(name, address)| (name.to_owned(), address)));
     }
     anchor_paths(&mut settings, process, way, findings);
+
     let mut loaded = Loaded { settings: settings.clone(), ..Loaded::default() };
     if way != Way::In {
-        back::of_file(&written.settings, findings);
+        back::check_file(&written.settings, findings);
     }
-    let Some(config) = keys::configuration(&mut settings, &place, way, findings) else {
+    let Some(config) = keys::build_config(&mut settings, &place, way, findings) else {
         return unloaded(loaded, findings);
     };
+
     match way {
         Way::In => keys::warnings(config.warnings(), &place, findings),
         Way::Back(_) => {
-            back::of_config(&config, &protection::keys_in_pem(&config), findings);
+            back::check_config(&config, &protection::keys_in_pem(&config), findings);
             for name in protection::key_folders(&config) {
                 let cause = "Kafka cannot read a folder as a key store";
                 findings.obstacle(
@@ -153,11 +160,14 @@ pub(crate) fn load(
             }
         }
     }
-    let config = match process.filter(|_| way == Way::In) {
-        Some(process) => with_switches(config, process, &mut loaded.missing_switches),
-        None => config,
+    let config = match process {
+        Some(process) if way == Way::In => {
+            with_switches(config, process, &mut loaded.missing_switches)
+        }
+        _ => config,
     };
-    keys::protection(&protection::look(&config), way, findings);
+
+    keys::check_protection(&protection::look(&config), way, findings);
     if way == Way::In
         && let Some(why) = protection::closed_store(&config)
     {
@@ -168,6 +178,7 @@ pub(crate) fn load(
     Loaded { config: Some(config), ..loaded }
 }
 
+/// Reports that the rest cannot be checked without a configuration.
 fn unloaded(loaded: Loaded, findings: &mut Findings) -> Loaded {
     let cause = "they cannot be checked while settings are invalid";
     findings.unchecked(
@@ -187,27 +198,39 @@ pub(crate) fn add_dynamic(
     findings: &mut Findings,
 ) {
     let (Some(config), Some(image)) = (&loaded.config, image) else { return };
-    let of = |name: &str| image.configs.get(ResourceType::BROKER, name).map(|map| &**map);
-    let overlay = Overlay::new(of(""), of(&config.node_id().to_string()));
+    let dynamic_settings =
+        |name: &str| image.configs.get(ResourceType::BROKER, name).map(|map| &**map);
+    let overlay =
+        Overlay::new(dynamic_settings(""), dynamic_settings(&config.node_id().to_string()));
     let (changed, refused) = config.with_valid_changes(overlay.clone());
-    for line in refused.into_iter().filter(|_| way == Way::In) {
-        let next = "correct or delete it with `vltava configs --alter --entity-type brokers`";
-        findings.obstacle("dynamic-setting", format!("broker {}", config.node_id()), line, next);
+    if way == Way::In {
+        for line in refused {
+            let next = "correct or delete it with `vltava configs --alter --entity-type brokers`";
+            findings.obstacle(
+                "dynamic-setting",
+                format!("broker {}", config.node_id()),
+                line,
+                next,
+            );
+        }
     }
     if !changed.dynamic_protection().is_empty() {
-        keys::protection(&protection::look(&changed), way, findings);
+        keys::check_protection(&protection::look(&changed), way, findings);
     }
     loaded.files.extend(named_files(&overlay.broker));
     loaded.config = Some(changed);
 }
 
-/// The settings of all sources. A setting whose reference cannot be resolved is left out.
+/// Merges the settings of all sources, and resolves their references.
+///
+/// Each broken reference is reported. If it names a variable that the running node has, that value is
+/// borrowed; otherwise the setting is left out. Returns `None` if the sources cannot be read.
 fn resolve(
     mut sources: Sources<'_>,
     process: Option<&Process>,
     findings: &mut Findings,
 ) -> Option<Settings> {
-    let theirs = process.and_then(|process| process.variables.as_ref());
+    let node_variables = process.and_then(|process| process.variables.as_ref());
     let mut left_out: Vec<String> = Vec::new();
     // The loop ends, because each iteration resolves a variable or removes a setting.
     loop {
@@ -222,9 +245,12 @@ fn resolve(
                 Ok(Err(broken)) => return unreadable(&broken, findings),
                 Err(error) => return unreadable(&error, findings),
             };
-        let variable =
-            (provider == Some("env") && !sources.variables.contains_key(&key)).then_some(&key);
-        if let Some((variable, value)) = variable.and_then(|it| theirs?.get_key_value(it)) {
+
+        if provider == Some("env")
+            && !sources.variables.contains_key(&key)
+            && let Some((variable, value)) =
+                node_variables.and_then(|variables| variables.get_key_value(&key))
+        {
             let cause = format!(
                 "it comes from the variable {variable}, which the running node has and this check has not"
             );
@@ -237,6 +263,7 @@ fn resolve(
             sources.variables.insert(variable.clone(), value.clone());
             continue;
         }
+
         let next = match provider {
             Some("secrets" | "configmaps") => {
                 "run the check in the node's own pod, whose role must allow it to read this"
@@ -259,32 +286,39 @@ fn unreadable(why: &dyn std::fmt::Display, findings: &mut Findings) -> Option<Se
 
 /// Compares the checked file with that of the running node.
 fn compare_files(written: &Written, process: &Process, findings: &mut Findings) {
-    let Some(path) = process.file().filter(|_| !process.has_file(&written.path)) else { return };
-    let Ok(theirs) = Written::read(&path, &[]) else { return };
-    let mut theirs = theirs.settings;
-    let mut ours = written.settings.clone();
+    let Some(path) = process.file() else { return };
+    if process.has_file(&written.path) {
+        return;
+    }
+    let Ok(running) = Written::read(&path, &[]) else { return };
+
+    let mut running = running.settings;
+    let mut checked = written.settings.clone();
     // Leave out the settings that the command line overrides: those are compared separately.
-    for settings in [&mut theirs, &mut ours] {
+    for settings in [&mut running, &mut checked] {
         settings.retain(|name, _| !process.line.overrides.contains_key(name));
     }
-    keys::copy(&theirs, &ours, &path.display(), findings);
+    keys::compare_copy(&running, &checked, &path.display(), findings);
 }
 
 /// Finds the settings that Vltava takes from the environment of the running node. Kafka takes none.
 fn compare_environments(written: &Written, process: &Process, way: Way, findings: &mut Findings) {
     let Some(variables) = &process.variables else { return };
-    let Ok((with, _)) = written.sources(variables.clone()).settings() else { return };
+    let Ok((with_variables, _)) = written.sources(variables.clone()).settings() else { return };
     let is_changed = |(name, value): &(&String, &String)| {
-        written.settings.get(*name).is_none_or(|own| own != *value && !own.contains("${"))
+        written
+            .settings
+            .get(*name)
+            .is_none_or(|in_file| in_file != *value && !in_file.contains("${"))
     };
-    let names: Vec<_> = with.iter().filter(is_changed).map(|(name, _)| name).collect();
+    let names: Vec<_> = with_variables.iter().filter(is_changed).map(|(name, _)| name).collect();
     let place = format!("the environment of process {}", process.pid);
     match way {
         _ if names.is_empty() => {}
         Way::In => {
             let cause = format!(
                 "Kafka ignores variables that Vltava would take as settings: {}",
-                some(names)
+                list_some(names)
             );
             findings.difference(
                 "environment",
@@ -294,7 +328,7 @@ fn compare_environments(written: &Written, process: &Process, way: Way, findings
             );
         }
         Way::Back(_) => {
-            let cause = format!("Kafka takes no settings from variables: {}", some(names));
+            let cause = format!("Kafka takes no settings from variables: {}", list_some(names));
             findings.obstacle("environment", place, cause, "write them into the file");
         }
     }
@@ -307,28 +341,31 @@ fn anchor_paths(
     way: Way,
     findings: &mut Findings,
 ) {
-    let Some(theirs) = process.and_then(|process| process.directory.as_ref()) else { return };
-    if std::env::current_dir().is_ok_and(|ours| ours == *theirs) {
+    let Some(node_directory) = process.and_then(|process| process.directory.as_ref()) else {
+        return;
+    };
+    if std::env::current_dir().is_ok_and(|directory| directory == *node_directory) {
         return;
     }
     for (name, value) in settings.iter_mut() {
         let paths = parse_list(value);
         let is_path = DIRECTORIES.contains(&name.as_str()) || name.ends_with(".location");
         if is_path && paths.iter().any(|path| Path::new(path).is_relative()) {
-            let whole = paths
+            let absolute = paths
                 .iter()
-                .map(|path| theirs.join(path).display().to_string())
+                .map(|path| node_directory.join(path).display().to_string())
                 .collect::<Vec<_>>()
                 .join(",");
             let cause =
                 format!("{value} depends on the directory in which {} starts", way.successor());
-            findings.obstacle("path", name, cause, format!("write {name}={whole}"));
-            *value = whole;
+            findings.obstacle("path", name, cause, format!("write {name}={absolute}"));
+            *value = absolute;
         }
     }
 }
 
-/// The configuration with the system properties of the running Kafka. Those that it needs are added to `missing`.
+/// Returns the configuration as it would be with the system properties of the running Kafka. Those
+/// that Vltava needs, and that this check lacks, are added to `missing`.
 fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> Config {
     let mut settings = config.originals().clone();
     let protocols: Vec<_> = config
@@ -339,6 +376,7 @@ fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> C
         .collect();
     let has_logins = protocols.iter().any(|protocol| protocol.has_sasl());
     let has_tls = protocols.iter().any(|protocol| protocol.has_tls());
+
     for (name, value) in process.line.switches() {
         let stand_in = STAND_INS.iter().find(|(switch, _)| *switch == name).map(|(_, key)| *key);
         let is_given =
@@ -347,19 +385,21 @@ fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> C
         if switch_effect(name) != SwitchEffect::Read || is_given || !is_used {
             continue;
         }
+
         let is_path = name == JAAS_FILE || name.ends_with(".conf") || name.ends_with(".trustStore");
-        let value =
-            match process.directory.as_ref().filter(|_| is_path && !value.contains([':', '='])) {
-                Some(directory) => directory.join(value).display().to_string(),
-                None => value.to_owned(),
-            };
+        let value = match &process.directory {
+            Some(directory) if is_path && !value.contains([':', '=']) => {
+                directory.join(value).display().to_string()
+            }
+            _ => value.to_owned(),
+        };
         settings.extend(stand_in.map(|key| (key.to_owned(), value.clone())));
         missing.insert(name.to_owned(), value);
     }
+
     let Ok(changed) = Config::from_map(settings) else { return config };
     // The JAAS file is not needed if the logins in the settings suffice: they take precedence.
-    let is_whole = |protection: Protection| protection.errors.is_empty();
-    if missing.contains_key(JAAS_FILE) && is_whole(protection::look(&config)) {
+    if missing.contains_key(JAAS_FILE) && protection::look(&config).errors.is_empty() {
         missing.remove(JAAS_FILE);
     }
     changed
@@ -371,9 +411,9 @@ fn files(written: &Written, settings: &Settings) -> BTreeSet<PathBuf> {
     files.insert(written.path.clone());
     let reference =
         Regex::new(r"\$\{[^}:]*:(/[^}]*):([^}:]*)\}").expect("the pattern is a constant");
-    for found in written.settings.values().flat_map(|value| reference.captures_iter(value)) {
-        let path = Path::new(&found[1]);
-        files.insert(if path.is_dir() { path.join(&found[2]) } else { path.to_owned() });
+    for captures in written.settings.values().flat_map(|value| reference.captures_iter(value)) {
+        let path = Path::new(&captures[1]);
+        files.insert(if path.is_dir() { path.join(&captures[2]) } else { path.to_owned() });
     }
     files
 }
@@ -386,13 +426,15 @@ fn named_files(settings: &Settings) -> BTreeSet<PathBuf> {
     let lists =
         settings.iter().filter(|(name, _)| is_file(name)).flat_map(|(_, list)| parse_list(list));
     let mut files: BTreeSet<PathBuf> = lists.map(PathBuf::from).collect();
+
     let jaas_file = java_switch(JAAS_FILE).or_else(|| settings.get(JAAS_FILE).cloned());
     let jaas = jaas_file.as_ref().and_then(|path| user_file::read_text(path).ok());
     files.extend(
         jaas_file.into_iter().chain(java_switch("java.security.krb5.conf")).map(PathBuf::from),
     );
+
     let keytab = Regex::new(r#"keyTab\s*=\s*"?([^"\s;]+)"#).expect("the pattern is a constant");
-    let found = settings.values().chain(&jaas).flat_map(|text| keytab.captures_iter(text));
-    files.extend(found.map(|found| PathBuf::from(&found[1])));
+    let matches = settings.values().chain(&jaas).flat_map(|text| keytab.captures_iter(text));
+    files.extend(matches.map(|captures| PathBuf::from(&captures[1])));
     files
 }

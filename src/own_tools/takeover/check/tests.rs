@@ -37,7 +37,10 @@ fn found(facts: &Facts, way: Way, level: Level) -> Vec<String> {
     let mut findings = Findings::default();
     judge::cluster::judge(facts, way, &Settings::new(), &mut findings);
     judge::cluster::judge_node(facts, &Config::combined([]), &[], way, &mut findings);
-    findings.of(level).map(|it| format!("{}: {}: {}", it.kind, it.place, it.cause)).collect()
+    findings
+        .with_level(level)
+        .map(|it| format!("{}: {}: {}", it.kind, it.place, it.cause))
+        .collect()
 }
 
 fn set_api(facts: &mut Facts, api: ApiKey, range: (i16, i16)) {
@@ -181,7 +184,7 @@ fn a_harmless_value_in_the_file_does_not_hide_a_dynamic_master_key() {
     facts.dynamic.insert(None, settings(&[("log.encryption.key", "k")]));
     let known = settings(&[("log.encryption.key", "none")]);
     judge::cluster::judge(&facts, Way::Back(None), &known, &mut findings);
-    assert_eq!(findings.of(Level::Obstacle).count(), 1);
+    assert_eq!(findings.with_level(Level::Obstacle).count(), 1);
 }
 
 #[test]
@@ -203,7 +206,7 @@ fn a_store_that_is_not_built_in_is_an_obstacle() {
         ]);
         let mut findings = Findings::default();
         judge::cluster::judge_node(&cluster("4.4"), &config, &[], Way::In, &mut findings);
-        findings.of(Level::Obstacle).count()
+        findings.with_level(Level::Obstacle).count()
     };
     assert_eq!(obstacles("org.apache.kafka.server.log.remote.storage.LocalTieredStorage"), 0);
     assert_eq!(obstacles("com.example.Store"), 1);
@@ -221,7 +224,7 @@ fn an_invalid_setting_of_the_remote_log_metadata_is_an_obstacle() {
         ]);
         let mut findings = Findings::default();
         judge::cluster::judge_node(&cluster("4.4"), &config, &[], Way::In, &mut findings);
-        findings.of(Level::Obstacle).count()
+        findings.with_level(Level::Obstacle).count()
     };
     assert_eq!((obstacles("5"), obstacles("0")), (0, 1));
 }

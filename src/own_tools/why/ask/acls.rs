@@ -15,10 +15,13 @@ const HAS_GROUPS: &str = "authorizer.groups.enable";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
-/// Answers `why acl` for a principal, an operation and a resource.
+/// Answers `why acl` for a principal, an operation and a resource. `host` is the client's address, and
+/// `member_of` has the groups of its login.
 pub(in crate::why) async fn acl(
     cluster: &mut Cluster,
-    [principal, operation, resource]: [&str; 3],
+    principal: &str,
+    operation: &str,
+    resource: &str,
     host: &str,
     member_of: &[String],
 ) -> Result<Answer, Failure> {
@@ -46,24 +49,27 @@ pub(in crate::why) async fn acl(
     }
     let names = member_of.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
     let groups = Groups::new(names).map_err(Failure::misread)?;
+
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default();
-    let found = settings::values(
+    let configured = settings::values(
         cluster,
         BROKER,
         &id.to_string(),
         &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, HAS_GROUPS],
     )
     .await?;
-    let value = |key: &str| found.get(key).cloned().flatten().unwrap_or_default();
+    let value = |key: &str| configured.get(key).cloned().flatten().unwrap_or_default();
     let super_users = value(SUPER_USERS);
     let super_users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
+
     let is_wanted = |event: &Event| {
         let is_of_resource = event.group == name || event.topics.contains_key(&name);
         let mut words = event.text.split([' ', ',']);
         event.kind == Kind::Access
-            && (is_of_resource || words.any(|it| it == principal || it == "User:*"))
+            && (is_of_resource || words.any(|word| word == principal || word == "User:*"))
     };
     let events = recall(cluster, vec![Question::default()], is_wanted).await;
+
     Ok(acl::explain(&Facts {
         principal: principal.to_owned(),
         host: host.to_owned(),
@@ -77,7 +83,7 @@ pub(in crate::why) async fn acl(
         groups,
         hides: [SUPER_USERS, ALLOW_EVERYONE]
             .into_iter()
-            .filter(|key| found.get(*key).is_some_and(Option::is_none))
+            .filter(|key| configured.get(*key).is_some_and(Option::is_none))
             .collect(),
         acls: acls::all(cluster).await?.unwrap_or_default(),
     })

@@ -50,6 +50,7 @@ pub(super) async fn read(
         -1 => end,
         first => first.max(end - RECORDS_MAX),
     };
+
     let mut events = Vec::new();
     while next < end {
         let bytes = fetch(cluster, &place, next, FETCH_BYTES).await?;
@@ -65,6 +66,7 @@ pub(super) async fn read(
         }
         next = after;
     }
+
     let present = group.members.iter().map(|member| (member.id.clone(), client(member)));
     Ok(generations(events, present.collect_map()))
 }
@@ -83,12 +85,12 @@ pub(super) async fn fetch(
     let wanted = cluster.target(place).read_from(from, bytes_max);
     let request = FetchRequest { max_wait_ms: 500, ..fetch::request([wanted]) };
     let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
-    let found = fetch::send(&*cluster.node(leader).await?, &request)
+    let fetched = fetch::send(&*cluster.node(leader).await?, &request)
         .await?
         .pop()
         .ok_or_else(|| ClientError::Protocol("the response is empty".to_owned()))?;
-    ClientError::check(found.error_code, None)?;
-    Ok(found.records.unwrap_or_default())
+    ClientError::check(fetched.error_code, None)?;
+    Ok(fetched.records.unwrap_or_default())
 }
 
 /// The change that a record makes to a group. Records of other groups, and those of later versions, make none.
@@ -133,10 +135,13 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
 /// Reconstructs the members of each generation. Before the first record, a consumer group had the present members and
 /// those that leave without having joined.
 fn generations(events: Vec<(Millis, Event)>, present: BTreeMap<String, Client>) -> Vec<Generation> {
+    // Go back through the events to find the members at the start, and then forward again.
     let mut members = present;
     for (_, event) in events.iter().rev() {
         match event {
-            Event::Joined(id, _) => drop(members.remove(id)),
+            Event::Joined(id, _) => {
+                members.remove(id);
+            }
             Event::Left(id) => {
                 let client = Client { name: format!("member {id}"), ..Client::default() };
                 members.insert(id.clone(), client);
@@ -144,13 +149,18 @@ fn generations(events: Vec<(Millis, Event)>, present: BTreeMap<String, Client>) 
             _ => {}
         }
     }
+
     let mut generations = Vec::new();
     for (at, event) in events {
         match event {
             Event::Generation(members) => generations.push(Generation { at, members }),
             Event::Epoch => generations.push(Generation { at, members: members.clone() }),
-            Event::Joined(id, client) => drop(members.insert(id, client)),
-            Event::Left(id) => drop(members.remove(&id)),
+            Event::Joined(id, client) => {
+                members.insert(id, client);
+            }
+            Event::Left(id) => {
+                members.remove(&id);
+            }
         }
     }
     generations

@@ -22,26 +22,29 @@ pub(in crate::why) async fn group(
     time: Option<Duration>,
 ) -> Result<Answer, Failure> {
     let began = Instant::now();
-    let mut found = describe_group(cluster, name).await?;
-    while !matches!(&*found.state, "Stable" | "Empty")
+    let mut described = describe_group(cluster, name).await?;
+    while !matches!(&*described.state, "Stable" | "Empty")
         && began.elapsed() < time.unwrap_or(WATCH * 2)
     {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        found = describe_group(cluster, name).await?;
+        described = describe_group(cluster, name).await?;
     }
+
     let now = Clock::System.now();
-    let generations = generations::read(cluster, &found, now - WINDOW_MS).await.ok();
-    let of_nodes = recall(cluster, vec![Question::default()], |it| it.kind == Kind::Node).await;
+    let generations = generations::read(cluster, &described, now - WINDOW_MS).await.ok();
+    let node_events =
+        recall(cluster, vec![Question::default()], |event| event.kind == Kind::Node).await;
     let answer = group::explain(&group::Facts {
         group: name.to_owned(),
-        state: found.state.clone(),
-        coordinator: found.coordinator.id,
-        members: found.members.len(),
+        state: described.state.clone(),
+        coordinator: described.coordinator.id,
+        members: described.members.len(),
         generations,
-        restarts: of_nodes.iter().map(|event| event.time).collect(),
+        restarts: node_events.iter().map(|event| event.time).collect(),
         window_ms: WINDOW_MS,
         now,
     });
+
     let question = Question { group: Some(name.to_owned()), ..Question::default() };
     Ok(answer.after(&recall(cluster, vec![question], |_| true).await))
 }
@@ -52,12 +55,12 @@ pub(in crate::why) async fn lag(
     name: &str,
     time: Option<Duration>,
 ) -> Result<Answer, Failure> {
-    let found = describe_group(cluster, name).await?;
+    let described = describe_group(cluster, name).await?;
     if std::io::stderr().is_terminal() && time.is_none() {
         vltava_tools::complain(&format!(
             "Watching the group's commits, for {} s at most.\n",
             PATIENCE.as_secs()
         ));
     }
-    Ok(why::lag(cluster, &found, time.unwrap_or(WATCH)..=time.unwrap_or(PATIENCE)).await?)
+    Ok(why::lag(cluster, &described, time.unwrap_or(WATCH)..=time.unwrap_or(PATIENCE)).await?)
 }

@@ -29,13 +29,13 @@ pub(super) async fn lso(
     if !cluster.has(&place) {
         return Err(Failure::new(format!("there is no partition {place}")));
     }
-    let usual_ms =
-        usual.map_or(TRANSACTION_USUAL_MS, |it| it.as_millis().try_into().unwrap_or(Millis::MAX));
+    let usual_ms = usual
+        .map_or(TRANSACTION_USUAL_MS, |time| time.as_millis().try_into().unwrap_or(Millis::MAX));
     let answer = why::lso(cluster, &place, usual_ms).await?;
-    let is_wanted = |it: &Event| {
-        matches!(it.kind, Kind::Data | Kind::Leader | Kind::Condition) && concerns(it, &place)
+    let is_wanted = |event: &Event| {
+        matches!(event.kind, Kind::Data | Kind::Leader | Kind::Condition) && concerns(event, &place)
     };
-    Ok(answer.after(&recall(cluster, vec![of_topic(&place)], is_wanted).await))
+    Ok(answer.after(&recall(cluster, vec![topic_question(&place)], is_wanted).await))
 }
 
 /// Answers `why healer`.
@@ -48,14 +48,16 @@ pub(super) async fn healer(cluster: &mut Cluster) -> Result<Answer, Failure> {
     Ok(answer.after(&recall(cluster, vec![Question::default()], is_wanted).await))
 }
 
-fn of_topic(place: &TopicPartition) -> Question {
+fn topic_question(place: &TopicPartition) -> Question {
     Question { topic: Some(place.topic.clone()), ..Question::default() }
 }
 
 /// Whether an event is about this partition, or about its topic as a whole.
 fn concerns(event: &Event, place: &TopicPartition) -> bool {
-    let named = event.topics.get(&place.topic).filter(|_| event.group.is_empty());
-    named.is_some_and(|all| all.is_empty() || all.contains(&place.partition))
+    event.group.is_empty()
+        && event.topics.get(&place.topic).is_some_and(|partitions| {
+            partitions.is_empty() || partitions.contains(&place.partition)
+        })
 }
 
 /// Parses a partition given as `TOPIC-P`.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::{concerns, generations, of_topic, place};
+use super::{concerns, generations, place, topic_question};
 use crate::brokers::look::layout_of;
 use crate::command::Failure;
 use crate::why::isr::{self, Missing};
 use crate::why::leader::{self, Replica};
-use crate::why::problem::{self, of_offline};
+use crate::why::problem::{self, offline_cause};
 use vltava_client::admin::settings::{self, BROKER, TOPIC};
 use vltava_client::admin::topics;
 use vltava_client::offsets::{self, LATEST};
@@ -46,20 +46,22 @@ const DATED_MAX: usize = 20;
 /// The ends of the logs of one broker.
 type Ends = BTreeMap<TopicPartition, Offset>;
 
-/// Answers `why isr` for a topic, or for one partition.
+/// Answers `why isr` for a topic, or for one partition. If replicas are out of sync, it reads their
+/// end offsets twice, to see whether they catch up.
 pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<Answer, Failure> {
     let seen = health::look(cluster).await?;
     let layout = layout_of(&seen);
-    let of_topic = |(place, _): &(&TopicPartition, &Partition)| place.topic == subject;
-    let mut partitions: Vec<_> = layout.partitions.iter().filter(of_topic).collect();
+    let mut partitions: Vec<_> =
+        layout.partitions.iter().filter(|(place, _)| place.topic == subject).collect();
     if partitions.is_empty() {
         let place = place(subject)?;
-        let found = layout.partitions.get_key_value(&place);
-        partitions.extend([found.ok_or_else(|| missing(&seen, subject))?]);
+        let named = layout.partitions.get_key_value(&place);
+        partitions.extend([named.ok_or_else(|| missing(&seen, subject))?]);
     }
-    let all = partitions.len();
+    let partition_count = partitions.len();
     let events = history(cluster, &partitions).await;
-    let problems = problems_of(cluster, &partitions).await?;
+    let problems = read_problems(cluster, &partitions).await?;
+
     partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
     let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
     let behind = partitions.iter().flat_map(|(_, partition)| absent(partition));
@@ -72,6 +74,7 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
     }
     let now = ends(cluster, &asked, &places).await;
     let over_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
+
     let mut lacking = Vec::new();
     for (place, partition) in partitions {
         let behind = |id: NodeId, ends: &BTreeMap<NodeId, Ends>| {
@@ -85,14 +88,18 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
                 id,
                 serves: layout.serves(id),
                 silence_ms: seen.silence_ms(id),
-                offline: partition.offline.contains(&id).then(|| of_offline(id, place, &problems)),
+                offline: if partition.offline.contains(&id) {
+                    Some(offline_cause(id, place, &problems))
+                } else {
+                    None
+                },
                 is_new: is_new(&seen, place, id),
                 throttle: throttle(cluster, place, id).await,
                 behind: behind(id, &before).zip(behind(id, &now)).map(|(then, now)| [then, now]),
                 over_ms,
-                since_ms: match end.filter(|_| lacking.len() < DATED_MAX) {
-                    Some(end) => age(cluster, place, end).await,
-                    None => None,
+                since_ms: match end {
+                    Some(end) if lacking.len() < DATED_MAX => age(cluster, place, end).await,
+                    _ => None,
                 },
             });
         }
@@ -105,7 +112,8 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
             missing,
         });
     }
-    let answer = isr::explain(subject, all, &lacking).after(&events);
+
+    let answer = isr::explain(subject, partition_count, &lacking).after(&events);
     Ok(problems.iter().filter_map(problem::cause).fold(answer, Answer::because))
 }
 
@@ -114,8 +122,9 @@ async fn history(
     cluster: &mut Cluster,
     partitions: &[(&TopicPartition, &Partition)],
 ) -> Vec<Event> {
-    let brokers = BTreeSet::from_iter(partitions.iter().flat_map(|(_, one)| absent(one)));
-    let mut questions = Vec::from_iter(partitions.first().map(|(place, _)| of_topic(place)));
+    let brokers =
+        BTreeSet::from_iter(partitions.iter().flat_map(|(_, partition)| absent(partition)));
+    let mut questions = Vec::from_iter(partitions.first().map(|(place, _)| topic_question(place)));
     questions
         .extend(brokers.into_iter().map(|id| Question { broker: Some(id), ..Question::default() }));
     let is_wanted = |event: &Event| match event.kind {
@@ -129,7 +138,7 @@ async fn history(
 }
 
 /// The problems of brokers that concern these partitions, which belong to one topic.
-async fn problems_of(
+async fn read_problems(
     cluster: &mut Cluster,
     partitions: &[(&TopicPartition, &Partition)],
 ) -> Result<Vec<Problem>, ClientError> {
@@ -139,9 +148,10 @@ async fn problems_of(
         partitions: partitions.iter().map(|(place, _)| place.partition).collect(),
         ..Default::default()
     };
-    let has_replica = |id: NodeId| partitions.iter().any(|(_, one)| one.replicas.contains(&id));
-    let found = problems::of_brokers(cluster, vec![topic]).await?;
-    Ok(found.into_iter().filter(|one| has_replica(one.node)).collect())
+    let has_replica =
+        |id: NodeId| partitions.iter().any(|(_, partition)| partition.replicas.contains(&id));
+    let reported = problems::of_brokers(cluster, vec![topic]).await?;
+    Ok(reported.into_iter().filter(|problem| has_replica(problem.node)).collect())
 }
 
 fn missing(seen: &Seen, subject: &str) -> Failure {
@@ -165,12 +175,12 @@ fn is_new(seen: &Seen, place: &TopicPartition, id: NodeId) -> bool {
 
 /// The throttle of a replica, in bytes a second, if it has one.
 async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> Option<i64> {
-    let of_topic = settings::values(cluster, TOPIC, &place.topic, &[THROTTLED]).await.ok()?;
-    let listed = of_topic.get(THROTTLED)?.clone()?;
-    let own = format!("{}:{id}", place.partition);
-    list_items(&listed).find(|one| *one == "*" || *one == own)?;
-    let of_broker = settings::values(cluster, BROKER, &id.to_string(), &[RATE]).await.ok()?;
-    of_broker.get(RATE)?.as_ref()?.parse().ok().filter(|rate| *rate < i64::MAX)
+    let topic_settings = settings::values(cluster, TOPIC, &place.topic, &[THROTTLED]).await.ok()?;
+    let listed = topic_settings.get(THROTTLED)?.clone()?;
+    let this_replica = format!("{}:{id}", place.partition);
+    list_items(&listed).find(|entry| *entry == "*" || *entry == this_replica)?;
+    let broker_settings = settings::values(cluster, BROKER, &id.to_string(), &[RATE]).await.ok()?;
+    broker_settings.get(RATE)?.as_ref()?.parse().ok().filter(|rate| *rate < i64::MAX)
 }
 
 /// The age of a record by its batch; none if there is no such record yet, or it cannot be read.
@@ -178,8 +188,10 @@ async fn age(cluster: &mut Cluster, place: &TopicPartition, offset: Offset) -> O
     topics::refresh(cluster, [place]).await.ok()?;
     let bytes = generations::fetch(cluster, place, offset, 1).await.ok()?;
     let header = BatchHeader::parse(&bytes).ok()??;
-    let written = Some(header.max_timestamp).filter(|written| *written >= 0)?;
-    Some((Clock::System.now() - written).max(0))
+    if header.max_timestamp < 0 {
+        return None;
+    }
+    Some((Clock::System.now() - header.max_timestamp).max(0))
 }
 
 /// The ends of the logs on each broker that answers.
@@ -194,8 +206,8 @@ async fn ends(
     for id in brokers {
         let asked = async { cluster.node(*id).await?.ask(&request).await };
         let Ok::<_, ClientError>(answer) = asked.await else { continue };
-        let found = offsets::listed(answer).filter_map(|(place, end)| Some((place, end.ok()?)));
-        ends.insert(*id, found.collect_map());
+        let listed = offsets::listed(answer).filter_map(|(place, end)| Some((place, end.ok()?)));
+        ends.insert(*id, listed.collect_map());
     }
     ends
 }
@@ -209,22 +221,29 @@ pub(in crate::why) async fn leader(
     let seen = health::look(cluster).await?;
     let layout = layout_of(&seen);
     let partition = layout.partitions.get(&place).ok_or_else(|| missing(&seen, subject))?;
-    let of_controller =
-        seen.quorum.iter().flat_map(|it| problems::reported(it.leader_id, &it.unknown_tags));
-    if let Some(problem) = of_controller.into_iter().find(|it| it.code == Code::SecondQuorum) {
-        let cause = Cause::new("the cluster has two quorums of controllers").seen(&problem.text);
-        let cause = cause.next("keep one quorum, and let the nodes of the others rejoin it");
+
+    let second_quorum = seen
+        .quorum
+        .iter()
+        .flat_map(|quorum| problems::reported(quorum.leader_id, &quorum.unknown_tags))
+        .find(|problem| problem.code == Code::SecondQuorum);
+    if let Some(problem) = second_quorum {
+        let cause = Cause::new("the cluster has two quorums of controllers")
+            .seen(&problem.text)
+            .next("keep one quorum, and let the nodes of the others rejoin it");
         return Ok(
             Answer::new(format!("{place} may have another leader in each quorum")).because(cause)
         );
     }
-    let problems = problems_of(cluster, &[(&place, partition)]).await?;
+
+    let problems = read_problems(cluster, &[(&place, partition)]).await?;
     let events = history(cluster, &[(&place, partition)]).await;
     let described = describe(cluster, &place).await?;
     let eligible = described
         .as_ref()
-        .and_then(|one| one.eligible_leader_replicas.as_deref())
+        .and_then(|partition| partition.eligible_leader_replicas.as_deref())
         .unwrap_or_default();
+    // The logs of the replicas matter only for an election.
     let asked: BTreeSet<_> = partition
         .replicas
         .iter()
@@ -233,6 +252,7 @@ pub(in crate::why) async fn leader(
         .collect();
     let holdings = holdings(cluster, &asked, &place).await;
     let ends = ends(cluster, &asked, &BTreeSet::from([place.clone()])).await;
+
     let replica = |id: &NodeId| Replica {
         id: *id,
         serves: layout.serves(*id),
@@ -295,5 +315,7 @@ async fn describe(
         ..Default::default()
     };
     let topics = node.ask(&request).await?.topics.into_iter();
-    Ok(topics.flat_map(|topic| topic.partitions).find(|one| one.partition_index == place.partition))
+    Ok(topics
+        .flat_map(|topic| topic.partitions)
+        .find(|partition| partition.partition_index == place.partition))
 }

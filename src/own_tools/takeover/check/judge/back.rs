@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::look::cluster::{Facts, has_groups};
 use super::super::look::disks::Dir;
-use super::super::report::{Findings, Level, some};
+use super::super::report::{Findings, Level, list_some};
 use super::super::settings::Settings;
 use crate::command::list;
 use vltava_config::OPA_AUTHORIZER;
@@ -17,8 +17,8 @@ use vltava_metadata::support::{self, Usage};
 const KAFKAS_FOLDER: &str = "remote-log-index-cache";
 
 /// Reports the settings in the node's configuration file that matter when going back to Kafka.
-pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
-    own_keys(settings, "", findings);
+pub(crate) fn check_file(settings: &Settings, findings: &mut Findings) {
+    check_vltava_settings(settings, "", findings);
     if let Some(path) = settings.get(JAAS_FILE) {
         findings.difference(
             "jvm-switch",
@@ -27,6 +27,7 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
             format!("put -D{JAAS_FILE}={path} into KAFKA_OPTS"),
         );
     }
+
     let has_providers =
         settings.get("config.providers").is_some_and(|list| !list.trim().is_empty());
     let has_reference =
@@ -43,6 +44,7 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
             next,
         );
     }
+
     let from_vault = settings.iter().filter(|(_, value)| value.contains("${vault:"));
     let names: Vec<_> = from_vault.map(|(name, _)| name).collect();
     if !names.is_empty() && !settings.contains_key("config.providers.vault.class") {
@@ -56,9 +58,9 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
 }
 
 /// Reports the settings of a broker that only Vltava has. `owner` is appended to the key in the finding.
-fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
+fn check_vltava_settings(settings: &Settings, owner: &str, findings: &mut Findings) {
     let has_opa =
-        settings.get("authorizer.class.name").is_some_and(|it| it.trim() == OPA_AUTHORIZER);
+        settings.get("authorizer.class.name").is_some_and(|class| class.trim() == OPA_AUTHORIZER);
     for (name, value) in settings.iter().filter(|(_, value)| !value.trim().is_empty()) {
         let key = listener_key(name).unwrap_or(name);
         let (level, cause, next) = match key {
@@ -123,8 +125,9 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
     }
 }
 
-/// Judges the configuration. `pem` has the settings with a private key, each with its text.
-pub(crate) fn of_config(config: &Config, pem: &[(String, String)], findings: &mut Findings) {
+/// Reports what keeps Kafka from starting with this configuration. `pem` has the settings with a
+/// private key, each with its text.
+pub(crate) fn check_config(config: &Config, pem: &[(String, String)], findings: &mut Findings) {
     for line in refused_by_kafka(config) {
         findings.obstacle(
             "setting",
@@ -141,6 +144,7 @@ pub(crate) fn of_config(config: &Config, pem: &[(String, String)], findings: &mu
             "install them, and name them in remote.log.storage.manager.class.path",
         );
     }
+
     let is_traditional = |text: &str| {
         ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"].iter().any(|mark| text.contains(mark))
     };
@@ -154,7 +158,9 @@ pub(crate) fn of_config(config: &Config, pem: &[(String, String)], findings: &mu
     }
 }
 
-pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
+/// Reports what Kafka cannot use in a log directory: encrypted segments, a journal that is not empty,
+/// and folders that it does not know.
+pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
     let encrypted: Vec<_> = dir
         .replicas
         .iter()
@@ -162,14 +168,15 @@ pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
         .map(|replica| &replica.at)
         .collect();
     if !encrypted.is_empty() {
-        let cause = format!("Kafka cannot read the encrypted segments of {}", some(encrypted));
+        let cause = format!("Kafka cannot read the encrypted segments of {}", list_some(encrypted));
         findings.obstacle("encryption", dir.path.display(), cause, support::ENCRYPTION.remedy);
     }
+
     let mut foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
+    let has_journal =
+        foreign.extract_if(.., |name| *name == vltava_log::journal::FOLDER).count() > 0;
     // A running node empties its journal when it stops.
-    if foreign.extract_if(.., |name| *name == vltava_log::journal::FOLDER).count() > 0
-        && !dir.is_locked
-    {
+    if has_journal && !dir.is_locked {
         let cause = "the journal may have acknowledged records that the segments lack";
         findings.obstacle(
             "journal",
@@ -181,21 +188,20 @@ pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
     if !foreign.is_empty() {
         let cause = format!(
             "Kafka does not start with folders that belong to no partition: {}",
-            some(foreign)
+            list_some(foreign)
         );
         findings.obstacle("directory", dir.path.display(), cause, "move them elsewhere");
     }
 }
 
-/// Judges the cluster. The settings in `known` are reported already.
-pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Findings) {
-    let knows_groups = has_groups(known) || facts.files.values().any(has_groups);
+/// Reports the features in use that Kafka lacks, and the settings of other brokers that only Vltava
+/// has. The settings in `reported` have their findings already.
+pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut Findings) {
+    let knows_groups = has_groups(reported) || facts.files.values().any(has_groups);
+    // ACLs for groups and roles matter only where a node applies them.
+    let group_acls: &[_] = if knows_groups { &facts.group_acls } else { &[] };
     let principals = |is_denial: bool| {
-        let acls = facts
-            .group_acls
-            .iter()
-            .filter(|_| knows_groups)
-            .filter(|acl| acl.is_group_denial() == is_denial);
+        let acls = group_acls.iter().filter(|acl| acl.is_group_denial() == is_denial);
         Vec::from_iter(acls.map(|acl| acl.principal.clone()).collect::<BTreeSet<_>>())
     };
     for ability in support::ALL {
@@ -209,35 +215,43 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
             Usage::Link | Usage::Automatic => continue,
         };
         if !users.is_empty() {
-            let subject = format!("{kind} {}", some(users));
+            let subject = format!("{kind} {}", list_some(users));
             let cause = format!("Kafka {}", ability.harm);
             findings.obstacle(ability.name, subject, cause, ability.remedy);
         }
     }
+
     let allowed = principals(false);
     if !allowed.is_empty() {
         findings.obstacle(
             support::GROUPS.name,
-            format!("the ACLs of {}", some(allowed)),
+            format!("the ACLs of {}", list_some(allowed)),
             "Kafka knows no groups or roles: their members would lose these permissions",
             support::GROUPS.remedy,
         );
     }
+
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
-        let mut new = settings.clone();
+        let mut unreported = settings.clone();
         // Skip only values that are reported already: the node's value may be harmless while the cluster's is not.
-        new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
-        own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
+        unreported.retain(|name, value| {
+            reported.get(name).is_none_or(|reported_value| reported_value.trim() != value.trim())
+        });
+        check_vltava_settings(
+            &unreported,
+            &format!(" of {}", super::cluster::brokers(id)),
+            findings,
+        );
     }
 }
 
 /// The topics or groups whose settings pass `test`, each with the settings that do.
-fn names_with(all: &BTreeMap<String, Settings>, test: fn(&Settings) -> bool) -> Vec<String> {
+fn names_with(by_name: &BTreeMap<String, Settings>, test: fn(&Settings) -> bool) -> Vec<String> {
     let named = |(name, settings): (&String, &Settings)| {
         let passing =
             settings.iter().filter(|&(key, value)| test(&[(key.clone(), value.clone())].into()));
         format!("{name} ({})", list(passing.map(|(key, _)| key)))
     };
-    all.iter().filter(|(_, settings)| test(settings)).map(named).collect()
+    by_name.iter().filter(|(_, settings)| test(settings)).map(named).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::Way;
 use super::super::look::cluster::Facts;
 use super::super::look::disks::Dir;
-use super::super::report::{Findings, Level, some};
+use super::super::report::{Findings, Level, list_some};
 use super::super::settings::{Settings, is_on};
 use super::keys::{FINISH_MIGRATION, PlugIn, plug_ins};
 use super::{back, disks, versions};
@@ -23,8 +23,9 @@ pub(super) fn brokers(id: Option<NodeId>) -> String {
     id.map_or("all brokers".to_owned(), |id| format!("broker {id}"))
 }
 
-/// Checks everything that does not depend on one node. The settings in `known` are reported already.
-pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Findings) {
+/// Checks everything that does not depend on one node. The settings in `reported` have their findings
+/// already.
+pub(crate) fn judge(facts: &Facts, way: Way, reported: &Settings, findings: &mut Findings) {
     match way {
         Way::In => {
             if facts.is_migrating {
@@ -36,16 +37,17 @@ pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Fi
                 );
             }
             versions::way_in(facts, findings);
-            tiered_topics(facts, findings);
-            confluent_tiers(facts, findings);
-            topic_settings(facts, findings);
-            broker_settings(facts, known, findings);
+            check_tiered_topics(facts, findings);
+            check_confluent_tiers(facts, findings);
+            check_topic_settings(facts, findings);
+            check_broker_settings(facts, reported, findings);
         }
         Way::Back(release) => {
             versions::way_back(facts, release, findings);
-            back::of_cluster(facts, known, findings);
+            back::check_cluster(facts, reported, findings);
         }
     }
+
     for (id, path) in &facts.offline_dirs {
         findings.obstacle(
             "disk",
@@ -55,7 +57,7 @@ pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Fi
         );
     }
     for (id, replicas) in &facts.moves {
-        disks::moves(*id, replicas, findings);
+        disks::check_moves(*id, replicas, findings);
     }
     for (part, why) in &facts.unknown {
         let next = "make sure that the cluster runs, or name it by --bootstrap-server, with a user who may describe it";
@@ -69,36 +71,37 @@ fn topics_with<'a>(facts: &'a Facts, key: &str) -> Vec<&'a String> {
 }
 
 /// Refuses the topics that keep segments in remote storage, until the operator has seen that a node reads them.
-fn tiered_topics(facts: &Facts, findings: &mut Findings) {
+fn check_tiered_topics(facts: &Facts, findings: &mut Findings) {
     let topics = topics_with(facts, "remote.storage.enable");
     if !topics.is_empty() {
         let cause = "remote.storage.enable is true. Vltava reads the remote segments of Aiven's plug-in and of \
              LocalTieredStorage, but this check does not test whether it can read those in your store";
         let next = "take over one broker with --nodes and --accept-obstacles, and read the oldest records of a \
                     partition that it leads before you go on";
-        findings.obstacle("tiered", format!("topic {}", some(topics)), cause, next);
+        findings.obstacle("tiered", format!("topic {}", list_some(topics)), cause, next);
     }
 }
 
 /// Refuses the topics in Confluent's own tiered storage, which is not Kafka's.
-fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
+fn check_confluent_tiers(facts: &Facts, findings: &mut Findings) {
     const KEY: &str = "confluent.tier.enable";
     let topics = topics_with(facts, KEY);
     let mut places: Vec<_> = topics.iter().map(|name| format!("topic {name}")).collect();
     // A broker's value is the default for its topics.
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
-    let all = files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings)));
-    places.extend(all.filter(|(_, settings)| is_on(settings, KEY)).map(|(id, _)| brokers(id)));
+    let by_broker = files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings)));
+    places
+        .extend(by_broker.filter(|(_, settings)| is_on(settings, KEY)).map(|(id, _)| brokers(id)));
     if !places.is_empty() {
         let cause = format!(
             "{KEY} is true: Vltava cannot read the records that are only in Confluent's store"
         );
-        findings.obstacle("tiered", some(places), cause, "mirror these topics to new nodes");
+        findings.obstacle("tiered", list_some(places), cause, "mirror these topics to new nodes");
     }
 }
 
 /// Refuses settings of a store or of its metadata that keep a broker from starting, even if no topic is tiered.
-fn remote_storage(config: &Config, findings: &mut Findings) {
+fn check_remote_storage(config: &Config, findings: &mut Findings) {
     if !config.is_broker() || !config.remote_log_storage_system_enable() {
         return;
     }
@@ -114,7 +117,10 @@ fn remote_storage(config: &Config, findings: &mut Findings) {
     }
 }
 
-fn topic_settings(facts: &Facts, findings: &mut Findings) {
+/// Reports the settings of topics that Vltava would not accept: an invalid value is an obstacle, and
+/// an unknown name a difference.
+fn check_topic_settings(facts: &Facts, findings: &mut Findings) {
+    // The topics, by whether the setting is known, and then by the error or the unknown name.
     let mut wrong: BTreeMap<(bool, String), Vec<&String>> = BTreeMap::new();
     for (topic, settings) in &facts.topics {
         for (name, value) in settings {
@@ -129,8 +135,9 @@ fn topic_settings(facts: &Facts, findings: &mut Findings) {
             }
         }
     }
+
     for ((is_known, text), topics) in wrong {
-        let place = format!("topic {}", some(topics));
+        let place = format!("topic {}", list_some(topics));
         if is_known {
             findings.obstacle(
                 "topic-setting",
@@ -149,13 +156,14 @@ fn topic_settings(facts: &Facts, findings: &mut Findings) {
     }
 }
 
-fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
+/// Reports the dynamic settings of brokers that Vltava would ignore, and the plug-ins in their files.
+fn check_broker_settings(facts: &Facts, reported: &Settings, findings: &mut Findings) {
     for (id, settings) in &facts.dynamic {
         let valid = still_valid(settings.clone(), id.is_some());
         for (name, value) in settings {
             let place = format!("{name} of {}", brokers(*id));
-            let found = plug_ins(name, value);
-            for PlugIn { class, .. } in &found {
+            let classes = plug_ins(name, value);
+            for PlugIn { class, .. } in &classes {
                 let cause = format!(
                     "this dynamic setting names the Java class {class}, and Vltava cannot run Java classes"
                 );
@@ -166,7 +174,7 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
                     "delete it with `kafka-configs.sh --alter` when you can do without it",
                 );
             }
-            if found.is_empty() && !valid.contains_key(name) {
+            if classes.is_empty() && !valid.contains_key(name) {
                 let cause = "Vltava would ignore this dynamic setting: its value is invalid, or it may not be set in this way";
                 findings.obstacle(
                     "dynamic-setting",
@@ -177,11 +185,14 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
             }
         }
     }
+
     let mut in_files: BTreeMap<(&String, PlugIn), Vec<NodeId>> = BTreeMap::new();
     for (id, settings) in &facts.files {
         for (name, value) in settings {
-            let reported = known.get(name).map(|own| plug_ins(name, own)).unwrap_or_default();
-            for plug_in in plug_ins(name, value).into_iter().filter(|it| !reported.contains(it)) {
+            let already = reported.get(name).map(|value| plug_ins(name, value)).unwrap_or_default();
+            for plug_in in
+                plug_ins(name, value).into_iter().filter(|plug_in| !already.contains(plug_in))
+            {
                 in_files.entry((name, plug_in)).or_default().push(*id);
             }
         }
@@ -193,14 +204,15 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
         findings.add(
             level,
             "plug-in",
-            format!("{name} of broker {}", some(ids)),
+            format!("{name} of broker {}", list_some(ids)),
             format!("{class} is a Java class, and Vltava cannot run Java classes"),
             next,
         );
     }
 }
 
-/// Checks the node's role in the cluster.
+/// Checks that the node fits its cluster: its ids, its connections and its defaults, and what its stop
+/// would do to the cluster.
 pub(crate) fn judge_node(
     facts: &Facts,
     config: &Config,
@@ -210,15 +222,17 @@ pub(crate) fn judge_node(
 ) {
     let id = config.node_id();
     if way == Way::In {
-        remote_storage(config, findings);
+        check_remote_storage(config, findings);
     }
+
     let formatted: Vec<_> = dirs.iter().filter_map(|dir| dir.properties.as_ref()).collect();
-    if let (Some(theirs), Some(ours)) =
-        (&facts.cluster_id, formatted.first().and_then(|it| it.cluster_id.as_ref()))
-        && theirs != ours
+    if let Some(of_brokers) = &facts.cluster_id
+        && let Some(of_dirs) =
+            formatted.first().and_then(|properties| properties.cluster_id.as_ref())
+        && of_brokers != of_dirs
     {
         let cause = format!(
-            "the brokers belong to the cluster {theirs}, and the node's directories to {ours}"
+            "the brokers belong to the cluster {of_brokers}, and the node's directories to {of_dirs}"
         );
         return findings.obstacle(
             "cluster-id",
@@ -227,12 +241,13 @@ pub(crate) fn judge_node(
             "name the brokers and the directories of one cluster",
         );
     }
-    let registered = facts.directories.get(&id).filter(|_| formatted.len() == dirs.len());
-    let missing = registered
-        .into_iter()
-        .flatten()
-        .filter(|it| formatted.iter().all(|dir| dir.directory_id != Some(**it)));
-    if let Some(missing) = Some(list(missing)).filter(|missing| !missing.is_empty()) {
+
+    // A directory that could not be read may be the missing one, so judge only if all were.
+    let registered = if formatted.len() == dirs.len() { facts.directories.get(&id) } else { None };
+    let missing = list(registered.into_iter().flatten().filter(|directory_id| {
+        formatted.iter().all(|dir| dir.directory_id != Some(**directory_id))
+    }));
+    if !missing.is_empty() {
         let cause = format!(
             "broker {id} is registered with the directory.id {missing}, which none of these directories has"
         );
@@ -243,6 +258,7 @@ pub(crate) fn judge_node(
             "name all directories of the running node",
         );
     }
+
     for (node, why) in &facts.refusals {
         findings.obstacle(
             "connection",
@@ -254,25 +270,25 @@ pub(crate) fn judge_node(
     if let Some(defaults) = facts.defaults.get(&id)
         && way == Way::In
     {
-        other_defaults(defaults, config, findings);
+        check_defaults(defaults, config, findings);
     }
     if let Some(layout) = &facts.layout {
-        health(layout, facts.unknown.is_empty(), findings);
-        stop(layout, id, findings);
+        check_health(layout, facts.unknown.is_empty(), findings);
+        check_stop(layout, id, findings);
     }
 }
 
 /// Reports the unset settings whose default differs in the running release.
-fn other_defaults(theirs: &Settings, config: &Config, findings: &mut Findings) {
+fn check_defaults(running: &Settings, config: &Config, findings: &mut Findings) {
     let changed = |(name, text): (&String, &String)| {
         let key = keys::find_setting(name)
             .filter(|key| !key.is_internal() && keys::effect(name) == Effect::Full)?;
         let Fallback::Value(default) = key.default else { return None };
         let parsed = |text: &str| parse_value(key.name, key.kind, keys::Validator::Any, text).ok();
         let is_changed = parsed(text) != parsed(default) && !config.originals().contains_key(name);
-        is_changed.then(|| format!("{name} from {text} to {default}"))
+        if is_changed { Some(format!("{name} from {text} to {default}")) } else { None }
     };
-    let changes: Vec<_> = theirs.iter().filter_map(changed).collect();
+    let changes: Vec<_> = running.iter().filter_map(changed).collect();
     if !changes.is_empty() {
         findings.difference(
             "default",
@@ -284,7 +300,7 @@ fn other_defaults(theirs: &Settings, config: &Config, findings: &mut Findings) {
 }
 
 /// Judges the cluster's health. `has_rights` is false if the cluster has refused other requests.
-fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
+fn check_health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     const NEXT: &str = "wait, or fix it first: `vltava cluster status` shows more";
     if layout.voters.is_empty() {
         let level = if has_rights { Level::Obstacle } else { Level::Unchecked };
@@ -296,6 +312,7 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
             NEXT,
         );
     }
+
     let silent = layout.voters.iter().filter(|(_, follows)| !**follows).map(|(id, _)| *id);
     let fenced = layout.brokers.iter().filter(|(_, broker)| !broker.serves).map(|(id, _)| *id);
     // Ignore fenced brokers without replicas: a broker that was removed for good stays registered.
@@ -304,34 +321,37 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     if !away.is_empty() {
         findings.obstacle(
             "health",
-            format!("node {}", some(away)),
+            format!("node {}", list_some(away)),
             "it does not take part in the cluster",
             NEXT,
         );
     }
+
     let lacking: Vec<_> = layout
         .partitions
         .iter()
-        .filter(|(_, it)| it.leader.is_none() || it.in_sync.len() < it.replicas.len())
-        .map(|(at, _)| at)
+        .filter(|(_, partition)| {
+            partition.leader.is_none() || partition.in_sync.len() < partition.replicas.len()
+        })
+        .map(|(place, _)| place)
         .collect();
     if !lacking.is_empty() {
         findings.obstacle(
             "health",
             counted(lacking.len(), "partition"),
-            format!("not all replicas are in sync, or a reassignment runs: {}", some(lacking)),
+            format!("not all replicas are in sync, or a reassignment runs: {}", list_some(lacking)),
             NEXT,
         );
     }
 }
 
 /// Reports what does not work while the node is away. That is no obstacle where the cluster is too small to avoid it.
-fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
+fn check_stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
     let mut offline = Vec::new();
     let mut unwritable = Vec::new();
-    for found in known_harm(layout, id) {
-        match found {
-            Harm::Offline(at) => offline.push(at),
+    for harm in known_harm(layout, id) {
+        match harm {
+            Harm::Offline(place) => offline.push(place),
             Harm::NoWrites { partition, .. } => unwritable.push(partition),
             Harm::Unknown(_) | Harm::NoReturn(..) => {}
             Harm::NoMajority { voters, .. } => {
@@ -340,12 +360,13 @@ fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
                     level,
                     "replicas",
                     "the controllers",
-                    found,
+                    harm,
                     "run three or five working controllers, or accept the outage",
                 );
             }
         }
     }
+
     let level = if layout.brokers.len() > 1 { Level::Obstacle } else { Level::Difference };
     let next = "give them more replicas with `vltava reassign-partitions`, or accept the outage";
     for (partitions, cause) in [
@@ -357,7 +378,7 @@ fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
                 level,
                 "replicas",
                 counted(partitions.len(), "partition"),
-                format!("{cause}: {}", some(partitions)),
+                format!("{cause}: {}", list_some(partitions)),
                 next,
             );
         }

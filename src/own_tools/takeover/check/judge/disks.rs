@@ -7,7 +7,7 @@ use super::super::Way;
 use super::super::look::disks::{Dir, Volume};
 use super::super::look::metadata::Stored;
 use super::super::look::records::Records;
-use super::super::report::{Findings, some};
+use super::super::report::{Findings, list_some};
 use super::back;
 use crate::command::{counted, list};
 use crate::units::size;
@@ -20,6 +20,8 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 const FREE_BYTES_LOW: u64 = 1 << 30;
 const AS_OWNER: &str = "run the check as root, or as the node's user";
 
+/// Checks each of the node's directories, how they fit together, and the metadata log, of which
+/// `stored` is the replay.
 pub(crate) fn judge(
     config: &Config,
     dirs: &[Dir],
@@ -28,17 +30,19 @@ pub(crate) fn judge(
     findings: &mut Findings,
 ) {
     for dir in dirs {
-        one(config, dir, findings);
+        check_dir(config, dir, findings);
         if let Some(volume) = dir.volume {
-            room(dir, volume, findings);
+            check_free_space(dir, volume, findings);
         }
         if way != Way::In {
-            back::of_dir(dir, findings);
+            back::check_dir(dir, findings);
         }
     }
-    together(dirs, findings);
+
+    check_consistency(dirs, findings);
     let arriving: BTreeSet<_> = dirs.iter().flat_map(|dir| dir.arriving.iter().cloned()).collect();
-    moves(config.node_id(), &arriving, findings);
+    check_moves(config.node_id(), &arriving, findings);
+
     match stored {
         Err(Error::Io(error)) if error.kind() == ErrorKind::PermissionDenied => {
             findings.unchecked("metadata-log", "the metadata log", error, AS_OWNER);
@@ -58,10 +62,14 @@ pub(crate) fn judge(
 }
 
 /// Reports the replicas that a broker moves between its log directories.
-pub(super) fn moves(id: NodeId, replicas: &BTreeSet<TopicPartition>, findings: &mut Findings) {
+pub(super) fn check_moves(
+    id: NodeId,
+    replicas: &BTreeSet<TopicPartition>,
+    findings: &mut Findings,
+) {
     if !replicas.is_empty() {
         let cause =
-            format!("it is moving replicas between its log directories: {}", some(replicas));
+            format!("it is moving replicas between its log directories: {}", list_some(replicas));
         findings.obstacle(
             "move",
             format!("broker {id}"),
@@ -71,7 +79,8 @@ pub(super) fn moves(id: NodeId, replicas: &BTreeSet<TopicPartition>, findings: &
     }
 }
 
-fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
+/// Checks that a directory can be read, is formatted for KRaft, and belongs to this node.
+fn check_dir(config: &Config, dir: &Dir, findings: &mut Findings) {
     let place = dir.path.display();
     if dir.is_closed {
         findings.unchecked("directory", &place, "this user may not read all of it", AS_OWNER);
@@ -80,10 +89,11 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
         findings.obstacle(
             "directory",
             &place,
-            some(&dir.errors),
+            list_some(&dir.errors),
             "restore the files, or let the node replicate the partitions again under Kafka",
         );
     }
+
     let is_for_metadata = dir.path == config.metadata_log_dir();
     if dir.has_metadata_log && !is_for_metadata {
         let cause = format!(
@@ -97,6 +107,7 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
             "keep the order of log.dirs and the metadata.log.dir of the running node",
         );
     }
+
     let Some(properties) = &dir.properties else {
         if !dir.is_closed && dir.errors.is_empty() {
             let cause = if dir.volume.is_some() {
@@ -121,6 +132,7 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
             "keep the node.id and the directories of the running node",
         );
     }
+
     // A directory migrated from ZooKeeper still has `meta.properties` version 0, but has a metadata log.
     let is_unmigrated = properties.version == 0 && is_for_metadata && !dir.has_metadata_log;
     if is_unmigrated || properties.cluster_id.is_none() {
@@ -134,7 +146,8 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
     }
 }
 
-fn room(dir: &Dir, volume: Volume, findings: &mut Findings) {
+/// Reports a disk that is read-only or nearly full.
+fn check_free_space(dir: &Dir, volume: Volume, findings: &mut Findings) {
     let place = dir.path.display();
     let free = volume.free_bytes;
     let cause = format!("its disk has {} free, of {}", size(free), size(volume.bytes));
@@ -164,18 +177,20 @@ fn room(dir: &Dir, volume: Volume, findings: &mut Findings) {
 }
 
 /// Checks a node's directories against each other: one cluster id, and no duplicate directory ids or partitions.
-fn together(dirs: &[Dir], findings: &mut Findings) {
+fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
     let formatted: Vec<_> = dirs
         .iter()
         .filter_map(|dir| Some((dir.path.display(), dir.properties.as_ref()?)))
         .collect();
-    for (at, (place, properties)) in formatted.iter().enumerate() {
-        let mut earlier = formatted.iter().take(at);
-        if let Some((first, of_first)) = earlier.clone().next()
-            && let (Some(ours), Some(theirs)) = (&properties.cluster_id, &of_first.cluster_id)
-            && ours != theirs
+    for (index, (place, properties)) in formatted.iter().enumerate() {
+        let mut earlier = formatted.iter().take(index);
+        if let Some((first, first_properties)) = earlier.clone().next()
+            && let (Some(cluster_id), Some(first_id)) =
+                (&properties.cluster_id, &first_properties.cluster_id)
+            && cluster_id != first_id
         {
-            let cause = format!("it belongs to the cluster {ours}, and {first} to {theirs}");
+            let cause =
+                format!("it belongs to the cluster {cluster_id}, and {first} to {first_id}");
             findings.obstacle(
                 "cluster-id",
                 place,
@@ -183,6 +198,7 @@ fn together(dirs: &[Dir], findings: &mut Findings) {
                 "leave out the directory of the other cluster",
             );
         }
+
         let id = properties.directory_id;
         if let Some((other, _)) =
             earlier.find(|(_, other)| id.is_some() && other.directory_id == id)
@@ -195,14 +211,15 @@ fn together(dirs: &[Dir], findings: &mut Findings) {
             );
         }
     }
-    let mut homes: BTreeMap<&TopicPartition, usize> = BTreeMap::new();
+
+    let mut copies: BTreeMap<&TopicPartition, usize> = BTreeMap::new();
     for replica in dirs.iter().flat_map(|dir| &dir.replicas) {
-        *homes.entry(&replica.at).or_default() += 1;
+        *copies.entry(&replica.at).or_default() += 1;
     }
-    homes.retain(|_, count| *count > 1);
-    if !homes.is_empty() {
+    copies.retain(|_, count| *count > 1);
+    if !copies.is_empty() {
         let cause =
-            format!("these partitions are in more than one of them: {}", some(homes.keys()));
+            format!("these partitions are in more than one of them: {}", list_some(copies.keys()));
         findings.obstacle(
             "directory",
             list(dirs.iter().map(|dir| dir.path.display())),
@@ -212,29 +229,33 @@ fn together(dirs: &[Dir], findings: &mut Findings) {
     }
 }
 
+/// Reports the segments that are damaged, that could not be read, or whose format is too old.
 pub(crate) fn judge_records(records: &Records, way: Way, findings: &mut Findings) {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for (at, path) in records.old.iter().filter(|_| way == Way::In) {
-        topics.entry(&at.topic).or_default().push(path.display());
+    if way == Way::In {
+        for (partition, path) in &records.old {
+            topics.entry(&partition.topic).or_default().push(path.display());
+        }
     }
     for (topic, paths) in topics {
         let cause = format!(
             "Vltava does not read records of format 0 or 1, from before Kafka 0.11. They are in {}: {}",
             counted(paths.len(), "segment"),
-            some(paths)
+            list_some(paths)
         );
         let next = "let retention or `vltava delete-records` remove them, let Kafka 4 compact them, which rewrites them, or mirror the topic";
         findings.obstacle("old-format", format!("topic {topic}"), cause, next);
     }
+
     if !records.damaged.is_empty() {
         let place = counted(records.damaged.len(), "damaged segment");
         let next = "if other replicas are in sync, stop the node, remove the partition's directory, and let it copy them";
-        findings.obstacle("damage", place, some(&records.damaged), next);
+        findings.obstacle("damage", place, list_some(&records.damaged), next);
     }
     if !records.closed.is_empty() {
         findings.unchecked(
             "records",
-            some(records.closed.iter().map(|path| path.display())),
+            list_some(records.closed.iter().map(|path| path.display())),
             "this user may not read them",
             AS_OWNER,
         );

@@ -6,7 +6,7 @@ use super::super::Way;
 use super::super::look::host::Host;
 use super::super::look::process::Process;
 use super::super::look::user::User;
-use super::super::report::{Findings, Level, some};
+use super::super::report::{Findings, Level, list_some};
 use crate::command::{counted, list};
 use vltava_config::Config;
 
@@ -17,6 +17,7 @@ const FILES_SPARE: u64 = 1_000;
 /// The user of the packaged units, and the only directory to which these may write.
 const PACKAGED: (&str, &str) = ("vltava", "/var/lib/vltava");
 
+/// Checks that `user` can run the new node on this machine.
 pub(crate) fn judge(
     config: &Config,
     machine: &Host,
@@ -25,12 +26,13 @@ pub(crate) fn judge(
     way: Way,
     findings: &mut Findings,
 ) {
-    ports(machine, user, way, findings);
-    rights(machine, user, findings);
+    check_ports(machine, user, way, findings);
+    check_rights(machine, user, findings);
     if way != Way::In {
         return;
     }
-    open_files(machine, process, findings);
+
+    check_open_files(machine, process, findings);
     let mut outside = config.all_log_dirs();
     outside.retain(|dir| !dir.starts_with(PACKAGED.1));
     if user.name == PACKAGED.0 && !outside.is_empty() {
@@ -40,14 +42,15 @@ pub(crate) fn judge(
     }
 }
 
-fn ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
+/// Reports the ports that the new node could not open.
+fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
     let ports: Vec<_> =
         machine.ports.iter().filter(|port| way == Way::In || !port.is_own).collect();
-    for (at, port) in ports.iter().enumerate() {
+    for (index, port) in ports.iter().enumerate() {
         let key = &port.key;
         let number = port.number;
         if let Some(other) =
-            ports.iter().take(at).find(|other| port.is_own && other.number == number)
+            ports.iter().take(index).find(|other| port.is_own && other.number == number)
         {
             findings.obstacle(
                 "port",
@@ -83,7 +86,8 @@ fn ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
     }
 }
 
-fn rights(machine: &Host, user: &User, findings: &mut Findings) {
+/// Reports the files and directories that `user` may not use.
+fn check_rights(machine: &Host, user: &User, findings: &mut Findings) {
     let name = &user.name;
     let other_way = "or run the new node as the user of the old one";
     for dir in &machine.barriers {
@@ -104,7 +108,7 @@ fn rights(machine: &Host, user: &User, findings: &mut Findings) {
         );
     }
     for (dir, files) in &machine.unwritable {
-        let named = some(files.iter().map(|file| file.display()));
+        let named = list_some(files.iter().map(|file| file.display()));
         let cause =
             format!("the user {name} may not write {}: {named}", counted(files.len(), "file"));
         let next = format!(
@@ -117,17 +121,18 @@ fn rights(machine: &Host, user: &User, findings: &mut Findings) {
 
 /// Judges the limit of open files. The new node gets that of this check, or that of the old node if it is started in
 /// the same way.
-fn open_files(machine: &Host, process: Option<&Process>, findings: &mut Findings) {
-    let theirs =
-        process.and_then(|process| process.files_max).filter(|theirs| *theirs < machine.files_max);
-    let (limit, whose) =
-        theirs.map_or((machine.files_max, "this check"), |limit| (limit, "the running node"));
+fn check_open_files(machine: &Host, process: Option<&Process>, findings: &mut Findings) {
+    let (limit, whose) = match process.and_then(|process| process.files_max) {
+        Some(limit) if limit < machine.files_max => (limit, "the running node"),
+        _ => (machine.files_max, "this check"),
+    };
     let sockets = process.map_or(0, |process| process.sockets);
     let level = match limit {
         _ if limit < 2 * sockets as u64 + FILES_SPARE => Level::Obstacle,
         ..FILES_ENOUGH => Level::Difference,
         _ => return,
     };
+
     let cause = format!(
         "{whose} may open {limit} files, and the node has {} today",
         counted(sockets, "socket")

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use super::super::Way;
 use super::super::look::protection::Protection;
-use super::super::report::{Findings, some};
+use super::super::report::{Findings, list_some};
 use super::super::settings::{Settings, is_on};
 use crate::command::list;
 use vltava_config::keys::{Kind, find_setting, listener_key};
@@ -31,7 +31,8 @@ pub(super) struct PlugIn {
     pub(super) next: &'static str,
 }
 
-/// The plug-ins in a setting. Config providers and plug-ins for tiered storage have their own rules.
+/// Lists the Java classes in a setting that Vltava does not have built in. Config providers and
+/// plug-ins for tiered storage are left out, since they have their own rules.
 pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
     let key = listener_key(name).unwrap_or(name);
     let (protects, next) = match key {
@@ -79,32 +80,36 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
         ),
         _ => (true, "do without it under Kafka first"),
     };
-    // Kafka's own assignors have short names too.
-    let is_foreign = |class: &String| {
-        let is_short = key.ends_with(".assignors") && !class.contains('.');
-        // Check the class name for these two settings: people put their own classes into Kafka's packages, and the
-        // server would only warn about them.
-        let is_kafkas = match key {
-            "principal.builder.class" => class.ends_with(".DefaultKafkaPrincipalBuilder"),
-            "ssl.engine.factory.class" => class.ends_with(".DefaultSslEngineFactory"),
-            _ => true,
-        };
-        let is_built_in = is_short || (is_kafkas && class.starts_with("org.apache.kafka."));
-        !class.is_empty()
-            && !is_built_in
-            && !strimzi::is_built_in(key, class)
-            && class != vltava_config::OPA_AUTHORIZER
-            && class != vltava_network::sasl::LDAP_HANDLER
-    };
+
     parse_list(value)
         .into_iter()
-        .filter(is_foreign)
+        .filter(|class| is_foreign(key, class))
         .map(|class| PlugIn { class, protects, next })
         .collect()
 }
 
-/// The configuration without the settings that are wrong, each of which is reported. None if one of these is essential.
-pub(crate) fn configuration(
+/// Whether Vltava lacks the `class` that the setting `key` names.
+fn is_foreign(key: &str, class: &str) -> bool {
+    // Kafka's own assignors have short names too.
+    let is_short = key.ends_with(".assignors") && !class.contains('.');
+    // Check the class name for these two settings: people put their own classes into Kafka's packages,
+    // and the server would only warn about them.
+    let is_kafkas = match key {
+        "principal.builder.class" => class.ends_with(".DefaultKafkaPrincipalBuilder"),
+        "ssl.engine.factory.class" => class.ends_with(".DefaultSslEngineFactory"),
+        _ => true,
+    };
+    let is_built_in = is_short || (is_kafkas && class.starts_with("org.apache.kafka."));
+    !class.is_empty()
+        && !is_built_in
+        && !strimzi::is_built_in(key, class)
+        && class != vltava_config::OPA_AUTHORIZER
+        && class != vltava_network::sasl::LDAP_HANDLER
+}
+
+/// Builds the configuration. Each wrong setting is reported and removed from `settings`, so that the
+/// next one can show. Returns `None` if an essential setting is wrong.
+pub(crate) fn build_config(
     settings: &mut Settings,
     file: &dyn Display,
     way: Way,
@@ -112,13 +117,15 @@ pub(crate) fn configuration(
 ) -> Option<Config> {
     // When going back, Kafka gets the file, so Vltava's findings about it do not matter.
     let mut ignored = Findings::default();
-    let of_vltava = if way == Way::In { &mut *findings } else { &mut ignored };
-    let is_whole = each_by_itself(settings, of_vltava);
-    providers(settings, of_vltava);
-    old_tls(settings, of_vltava);
-    if zookeeper(settings, file, findings) || !is_whole {
+    let vltava_findings = if way == Way::In { &mut *findings } else { &mut ignored };
+    let has_essentials = remove_invalid(settings, vltava_findings);
+    check_providers(settings, vltava_findings);
+    check_old_tls(settings, vltava_findings);
+    if check_zookeeper(settings, file, findings) || !has_essentials {
         return None;
     }
+
+    // What is left are the rules that join several settings.
     loop {
         let why = match Config::from_map(settings.clone()) {
             Ok(config) => return Some(config),
@@ -147,9 +154,9 @@ pub(crate) fn configuration(
 
 /// Whether the takeover check cannot continue without a valid value for this setting.
 fn is_essential(name: &str) -> bool {
-    let of_network = (name.ends_with("listeners") && name != "early.start.listeners")
+    let is_for_network = (name.ends_with("listeners") && name != "early.start.listeners")
         || name.contains("listener.names");
-    of_network
+    is_for_network
         || ["process.roles", "node.id", "broker.id", "log.dir", "log.dirs", "metadata.log.dir"]
             .contains(&name)
         || ["listener.security.protocol.map", "inter.broker.listener.name"].contains(&name)
@@ -157,11 +164,11 @@ fn is_essential(name: &str) -> bool {
 }
 
 /// Removes plug-ins and invalid values. Returns whether all essential settings are left.
-fn each_by_itself(settings: &mut Settings, findings: &mut Findings) -> bool {
-    let mut is_whole = true;
+fn remove_invalid(settings: &mut Settings, findings: &mut Findings) -> bool {
+    let mut has_essentials = true;
     settings.retain(|name, value| {
-        let found = plug_ins(name, value);
-        for PlugIn { class, next, .. } in &found {
+        let classes = plug_ins(name, value);
+        for PlugIn { class, next, .. } in &classes {
             findings.obstacle(
                 "plug-in",
                 name,
@@ -169,16 +176,18 @@ fn each_by_itself(settings: &mut Settings, findings: &mut Findings) -> bool {
                 next,
             );
         }
-        let key = find_setting(name).filter(|key| found.is_empty() && !key.is_sensitive());
-        let Some(Err(why)) = key.map(|key| parse_value(key.name, key.kind, key.validator, value))
-        else {
-            return found.is_empty();
-        };
+        if !classes.is_empty() {
+            return false;
+        }
+
+        // The error would repeat the value, so passwords are not checked here.
+        let Some(key) = find_setting(name).filter(|key| !key.is_sensitive()) else { return true };
+        let Err(why) = parse_value(key.name, key.kind, key.validator, value) else { return true };
         findings.obstacle("setting", name, why, "correct it: Vltava has the limits of Kafka 4.4");
-        is_whole &= !is_essential(name);
+        has_essentials &= !is_essential(name);
         false
     });
-    is_whole
+    has_essentials
 }
 
 /// The setting whose removal fixes the error `why`: preferably one that fixes all errors, or else one that the error
@@ -190,6 +199,7 @@ fn culprit(settings: &Settings, why: &str) -> Option<String> {
             .err()
             .map(|error| error.to_string())
     };
+
     let mut names: Vec<_> = settings.keys().filter(|name| !is_essential(name)).collect();
     names.sort_by_key(|name| why.find(name.as_str()).unwrap_or(usize::MAX));
     let is_named = |name: &&&String| why.contains(name.as_str());
@@ -200,7 +210,7 @@ fn culprit(settings: &Settings, why: &str) -> Option<String> {
 }
 
 /// Reports settings for ZooKeeper. Returns whether the node runs with it.
-fn zookeeper(settings: &Settings, file: &dyn Display, findings: &mut Findings) -> bool {
+fn check_zookeeper(settings: &Settings, file: &dyn Display, findings: &mut Findings) -> bool {
     const MIGRATION: &str = "zookeeper.metadata.migration.enable";
     if is_on(settings, MIGRATION) {
         findings.obstacle(
@@ -210,9 +220,10 @@ fn zookeeper(settings: &Settings, file: &dyn Display, findings: &mut Findings) -
             FINISH_MIGRATION,
         );
     }
+
     let has_roles = settings.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
-    let runs_with_it = !has_roles && settings.contains_key("zookeeper.connect");
-    if runs_with_it {
+    let uses_zookeeper = !has_roles && settings.contains_key("zookeeper.connect");
+    if uses_zookeeper {
         let cause = "the node runs with ZooKeeper: it has zookeeper.connect, and no process.roles";
         findings.obstacle(
             "zookeeper",
@@ -221,11 +232,12 @@ fn zookeeper(settings: &Settings, file: &dyn Display, findings: &mut Findings) -
             "migrate the cluster to KRaft with Kafka 3.9 first",
         );
     }
-    runs_with_it
+    uses_zookeeper
 }
 
 /// Reports the config providers that Vltava does not have. Each use of one has its own finding.
-fn providers(settings: &Settings, findings: &mut Findings) {
+fn check_providers(settings: &Settings, findings: &mut Findings) {
+    // Resolve a made-up reference with each provider, and see whether the error blames its class.
     let mut trial = settings.clone();
     trial.retain(|name, _| name.starts_with("config.providers"));
     for provider in parse_list(settings.get("config.providers").map_or("", String::as_str)) {
@@ -245,7 +257,7 @@ fn providers(settings: &Settings, findings: &mut Findings) {
 }
 
 /// Reports versions and cipher suites of TLS that the server leaves out.
-fn old_tls(settings: &Settings, findings: &mut Findings) {
+fn check_old_tls(settings: &Settings, findings: &mut Findings) {
     for (name, value) in settings {
         let is_old: fn(&String) -> bool = match listener_key(name).unwrap_or(name) {
             "ssl.enabled.protocols" => |version| !matches!(version.as_str(), "TLSv1.2" | "TLSv1.3"),
@@ -259,7 +271,7 @@ fn old_tls(settings: &Settings, findings: &mut Findings) {
             findings.difference(
                 "tls",
                 name,
-                format!("Vltava does not offer {}", some(old)),
+                format!("Vltava does not offer {}", list_some(old)),
                 "make sure that no client depends on these",
             );
         }
@@ -280,7 +292,7 @@ pub(crate) fn warnings(lines: &[String], place: &dyn Display, findings: &mut Fin
 
 /// Reports the settings that Kafka reads differently from Vltava, because it reads every file as Latin-1. Returns them
 /// as Kafka reads them.
-pub(crate) fn read_otherwise(
+pub(crate) fn check_encoding(
     bytes: &[u8],
     file: &dyn Display,
     way: Way,
@@ -295,20 +307,23 @@ pub(crate) fn read_otherwise(
             "save it as ASCII",
         );
     }
+
     let read = |bytes: &[u8]| -> Settings {
         parse_properties(bytes).unwrap_or_default().into_iter().collect_map()
     };
-    let ours = read(bytes);
-    let mut theirs = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());
+    let as_vltava = read(bytes);
+    let mut as_kafka = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());
     if way == Way::In && bytes.starts_with(marks[0]) {
         let cause = "Kafka ignores this setting because of the byte-order mark before it, and Vltava would use it";
         let next = "save the file without the mark, and remove the setting unless you intend it";
-        for name in ours.keys().filter(|name| name.is_ascii() && !theirs.contains_key(*name)) {
+        for name in as_vltava.keys().filter(|name| name.is_ascii() && !as_kafka.contains_key(*name))
+        {
             findings.obstacle("encoding", name, cause, next);
         }
     }
-    theirs.retain(|name, value| ours.get(name).is_some_and(|own| own != value));
-    for name in theirs.keys() {
+
+    as_kafka.retain(|name, value| as_vltava.get(name).is_some_and(|other| other != value));
+    for name in as_kafka.keys() {
         let cause =
             "its value has letters beyond ASCII, which Kafka reads as Latin-1 and Vltava as UTF-8";
         let next = match way {
@@ -319,19 +334,20 @@ pub(crate) fn read_otherwise(
         };
         findings.obstacle("encoding", name, cause, next);
     }
-    theirs
+    as_kafka
 }
 
-/// Reports the overrides of the running node that the settings lack. Returns them.
-pub(crate) fn overrides(
-    theirs: &Settings,
-    ours: &Settings,
+/// Reports the overrides of the `running` node that the `checked` settings lack, and returns them as
+/// `name=value`.
+pub(crate) fn check_overrides(
+    running: &Settings,
+    checked: &Settings,
     way: Way,
     findings: &mut Findings,
 ) -> Vec<String> {
-    let missing = theirs
+    let missing = running
         .iter()
-        .filter(|(name, value)| ours.get(*name).map(|own| own.trim()) != Some(value.as_str()));
+        .filter(|(name, value)| checked.get(*name).map(|text| text.trim()) != Some(value.as_str()));
     let (names, pairs): (Vec<_>, Vec<_>) =
         missing.map(|(name, value)| (name, format!("{name}={value}"))).unzip();
     if !names.is_empty() {
@@ -347,20 +363,20 @@ pub(crate) fn overrides(
 }
 
 /// Reports how the checked file differs from the file of the running node, `original`.
-pub(crate) fn copy(
-    theirs: &Settings,
-    ours: &Settings,
+pub(crate) fn compare_copy(
+    running: &Settings,
+    checked: &Settings,
     original: &dyn Display,
     findings: &mut Findings,
 ) {
-    let all: BTreeSet<_> = theirs.keys().chain(ours.keys()).collect();
+    let all_names: BTreeSet<_> = running.keys().chain(checked.keys()).collect();
     let names: Vec<_> =
-        all.into_iter().filter(|name| theirs.get(*name) != ours.get(*name)).collect();
+        all_names.into_iter().filter(|name| running.get(*name) != checked.get(*name)).collect();
     for name in &names {
         let value = |settings: &Settings| settings.get(*name).cloned().unwrap_or_default();
         let is_lost = name.as_str() == "authorizer.class.name"
-            && value(ours).is_empty()
-            && !value(theirs).is_empty();
+            && value(checked).is_empty()
+            && !value(running).is_empty();
         if is_lost {
             let cause = format!(
                 "{original} has an authorizer and this file has none: every client could do everything"
@@ -368,6 +384,7 @@ pub(crate) fn copy(
             findings.obstacle("copy", name, cause, "set it in this file too");
         }
     }
+
     if !names.is_empty() {
         let cause =
             format!("the running node has this file, with other values for {}", list(names));
@@ -376,12 +393,15 @@ pub(crate) fn copy(
 }
 
 /// Reports certificates, logins and keys that the server cannot load, and certificates that expire.
-pub(crate) fn protection(protection: &Protection, way: Way, findings: &mut Findings) {
-    for (why, places) in protection.errors.iter().filter(|_| way == Way::In) {
-        let next = "change it under Kafka first. Vltava runs no Java class, and knows only Kafka's own login modules: \
-                    docs/security.md has the stores, keys and logins that it takes";
-        findings.obstacle("protection", list(places), why, next);
+pub(crate) fn check_protection(protection: &Protection, way: Way, findings: &mut Findings) {
+    if way == Way::In {
+        for (why, places) in &protection.errors {
+            let next = "change it under Kafka first. Vltava runs no Java class, and knows only Kafka's own login modules: \
+                        docs/security.md has the stores, keys and logins that it takes";
+            findings.obstacle("protection", list(places), why, next);
+        }
     }
+
     for (left_ms, subject, end) in &protection.endings {
         let place = format!("the certificate of {subject}");
         match left_ms.div_euclid(DAY_MS) {

@@ -15,6 +15,8 @@ const STRIMZI_USER: u32 = 1001;
 /// The system properties without which the node may not reach other hosts at all.
 const ROUTING: [&str; 2] = ["socksProxyHost", "jdk.net.hosts.file"];
 
+/// Checks the running node's `process`, or reports that it could not be seen. `is_locked` says that
+/// some process holds the node's directories.
 pub(crate) fn judge(
     process: Option<&Process>,
     is_locked: bool,
@@ -41,6 +43,7 @@ pub(crate) fn judge(
             next,
         );
     };
+
     let place = format!("process {}", process.pid);
     if process.variables.is_none() {
         let cause = "this user may not read its environment";
@@ -54,10 +57,12 @@ pub(crate) fn judge(
     if way != Way::In || process.line.is_vltava {
         return;
     }
-    java(process, loaded, findings);
+    check_jvm(process, loaded, findings);
 }
 
-fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
+/// Reports what the JVM of a running Kafka does that Vltava will not: system properties, agents, JMX
+/// and log4j.
+fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
     let place = format!("process {}", process.pid);
     for (name, value) in &loaded.missing_switches {
         let value = if name.ends_with("Password") { "…" } else { value };
@@ -75,6 +80,7 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
             next,
         );
     }
+
     let switches = process.line.switches();
     let ignored = switches.keys().filter(|name| switch_effect(name) == SwitchEffect::Ignored);
     let (routing, others): (Vec<&&str>, Vec<&&str>) =
@@ -92,10 +98,11 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
         let cause = format!("these JVM options have no effect on Vltava: {}", list(others));
         findings.difference("jvm-switch", &place, cause, "make sure that nothing depends on them");
     }
-    let has_metrics = loaded.settings.get(METRICS).is_some_and(|it| !it.is_empty());
-    monitoring(&process.line, has_metrics, findings);
+
+    let has_metrics = loaded.settings.get(METRICS).is_some_and(|address| !address.is_empty());
+    check_monitoring(&process.line, has_metrics, findings);
     if strimzi::is_from_operator(&loaded.settings) {
-        pod(process, findings);
+        check_pod(process, findings);
     } else if let Some((name, _)) = switches.iter().find(|(name, _)| name.starts_with("log4j")) {
         let cause =
             "Vltava writes its log to standard error, and no server.log or other file of log4j";
@@ -109,7 +116,7 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
 }
 
 /// Reports the differences between Strimzi's image and ours.
-fn pod(process: &Process, findings: &mut Findings) {
+fn check_pod(process: &Process, findings: &mut Findings) {
     let cause = "Vltava follows its levels, but not its appenders and layouts";
     let next = "set logging.format=json if a collector expects JSON";
     findings.difference("logging", "log4j2.properties", cause, next);
@@ -121,7 +128,9 @@ fn pod(process: &Process, findings: &mut Findings) {
     }
 }
 
-fn monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findings) {
+/// Reports the JVM's agents and its JMX port. `has_metrics` says that the settings give Vltava a
+/// listener for Prometheus.
+fn check_monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findings) {
     // Strimzi's agent is built in.
     for (file, _) in line.agents().filter(|(file, _)| !file.contains("/libs/kafka-agent")) {
         let place = format!("the agent {file}");
@@ -134,6 +143,7 @@ fn monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findings) {
             );
             continue;
         }
+
         let port = line.exporter_port().unwrap_or(9404);
         let (level, cause, next) = if has_metrics {
             (

@@ -55,9 +55,11 @@ impl Estimate {
         let partitions = replicas().count();
         let unsynced_bytes = replicas().map(unsynced_bytes).sum::<u64>();
         let (base_us, each_us) = if way == Way::In { VLTAVA_START_US } else { KAFKA_START_US };
+        // Recovery is taken to be as fast as this check's own reading of records.
         let recovery =
             records.took.as_secs_f64() * unsynced_bytes as f64 / records.bytes.max(1) as f64;
         let session_ms = config.value("broker.session.timeout.ms").and_then(|value| value.as_i64());
+
         Self {
             way,
             partitions,
@@ -68,7 +70,11 @@ impl Estimate {
             needs_recovery: dirs
                 .iter()
                 .any(|dir| !dir.is_locked && !dir.is_clean && !dir.replicas.is_empty()),
-            session_ms: session_ms.filter(|_| config.is_broker()).map_or(0, i64::unsigned_abs),
+            session_ms: if config.is_broker() {
+                session_ms.map_or(0, i64::unsigned_abs)
+            } else {
+                0
+            },
             sample: (records.bytes, records.skipped_bytes),
             write_rate: None,
         }
@@ -78,6 +84,7 @@ impl Estimate {
         self.start_ms + if self.needs_recovery { self.recovery_ms } else { 0 }
     }
 
+    /// Describes the estimate for a person. Times are rounded up to whole seconds.
     pub(crate) fn lines(&self) -> Vec<String> {
         let time =
             |ms: u64| span(i64::try_from(ms.max(1).next_multiple_of(1000)).unwrap_or(i64::MAX));
@@ -88,6 +95,7 @@ impl Estimate {
             time(self.total_ms()),
             size(self.bytes)
         )];
+
         let recovery = format!(
             "{} to check {} that may not be synced",
             time(self.recovery_ms),
@@ -101,6 +109,7 @@ impl Estimate {
                 time(self.session_ms)
             ));
         }
+
         if let Some(rate) = self.write_rate.filter(|rate| *rate > 0) {
             lines.push(format!(
                 "then it catches up with {} for each second that it was away",

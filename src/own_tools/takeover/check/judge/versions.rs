@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::look::cluster::Facts;
-use super::super::report::{Findings, some};
+use super::super::report::{Findings, list_some};
 use crate::command::list;
 use vltava_metadata::features::{
     self, ELR_VERSION, Feature, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
@@ -30,6 +30,8 @@ fn release(level: i16) -> &'static str {
     }
 }
 
+/// For a takeover: reports the feature levels that Vltava does not support, and the nodes whose
+/// release it does not fit.
 pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
     let supported = features::supported().collect_map();
     for (name, level) in facts.features.iter().filter(|(_, level)| **level > 0) {
@@ -50,12 +52,13 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
         };
         findings.obstacle("feature", format!("{name}={level}"), cause, next);
     }
+
     let mut by_release: BTreeMap<i16, Vec<NodeId>> = BTreeMap::new();
     for (id, level) in &facts.releases {
         by_release.entry(*level).or_default().push(*id);
     }
     for (level, ids) in by_release {
-        let place = format!("node {}", some(ids));
+        let place = format!("node {}", list_some(ids));
         let name = release(level);
         if level < OLDEST {
             findings.obstacle(
@@ -81,10 +84,11 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
             );
         }
     }
-    apis(facts, findings);
+    check_apis(facts, findings);
 }
 
-fn apis(facts: &Facts, findings: &mut Findings) {
+/// Compares the request versions of each node with Vltava's.
+fn check_apis(facts: &Facts, findings: &mut Findings) {
     let mut forwarded = BTreeSet::new();
     let mut has_old_clients = false;
     for (node, versions) in &facts.apis {
@@ -100,11 +104,11 @@ fn apis(facts: &Facts, findings: &mut Findings) {
         for (api, (min, max)) in
             versions.iter().filter_map(|(code, range)| Some((ApiKey::from_code(*code)?, *range)))
         {
-            let ours = api.versions();
+            let supported = api.versions();
             // Compare only APIs that Vltava has: a Kafka 3.9 controller still offers one for ZooKeeper brokers.
             let is_between_nodes =
-                (api.is_cluster_action() && !ours.is_empty()) || api == ApiKey::Fetch;
-            if is_between_nodes && (max < *ours.start() || min > *ours.end()) {
+                (api.is_cluster_action() && !supported.is_empty()) || api == ApiKey::Fetch;
+            if is_between_nodes && (max < *supported.start() || min > *supported.end()) {
                 let cause = format!("it has no version of {} in common with Vltava", api.name());
                 findings.obstacle(
                     "release",
@@ -113,10 +117,13 @@ fn apis(facts: &Facts, findings: &mut Findings) {
                     "bring it to a release from Kafka 3.9 to 4.4",
                 );
             }
-            forwarded.extend((api.is_forwardable() && max < *ours.end()).then(|| api.name()));
-            has_old_clients |= api == ApiKey::Fetch && min < *ours.start();
+            if api.is_forwardable() && max < *supported.end() {
+                forwarded.insert(api.name());
+            }
+            has_old_clients |= api == ApiKey::Fetch && min < *supported.start();
         }
     }
+
     if !forwarded.is_empty() {
         let cause = format!(
             "a controller of this Kafka refuses the newest versions of {}, which clients may send to a Vltava broker",

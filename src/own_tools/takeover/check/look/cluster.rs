@@ -79,11 +79,11 @@ pub(crate) struct Facts {
 
 impl Facts {
     /// Extracts the cluster facts from a metadata log.
-    pub(crate) fn of_log(stored: &Stored) -> Self {
+    pub(crate) fn from_log(stored: &Stored) -> Self {
         /// Kafka's states `MIGRATION` and `PRE_MIGRATION`.
         const UNFINISHED: [i8; 2] = [1, 2];
         let image = &stored.image;
-        let of_kind = |kind| {
+        let configs_of = |kind| {
             image.configs.of_kind(kind).map(|(name, map)| (name.to_string(), (**map).clone()))
         };
         let serving = || image.cluster.brokers.values().filter(|broker| !broker.fenced);
@@ -92,7 +92,8 @@ impl Facts {
             image.cluster.controllers.values().map(|node| (node.id, &node.supported_features));
         let releases = controllers
             .chain(brokers)
-            .filter_map(|(id, known)| Some((id, known.get(METADATA_VERSION)?.max)));
+            .filter_map(|(id, features)| Some((id, features.get(METADATA_VERSION)?.max)));
+
         let mut facts = Self {
             features: image
                 .features
@@ -101,21 +102,22 @@ impl Facts {
                 .collect_map(),
             releases: releases.collect_map(),
             is_migrating: UNFINISHED.contains(&stored.migration)
-                || serving().any(|it| it.is_migrating_zk_broker),
-            topics: of_kind(ResourceType::TOPIC).collect_map(),
-            groups: of_kind(ResourceType::GROUP).collect_map(),
-            dynamic: of_kind(ResourceType::BROKER)
+                || serving().any(|broker| broker.is_migrating_zk_broker),
+            topics: configs_of(ResourceType::TOPIC).collect_map(),
+            groups: configs_of(ResourceType::GROUP).collect_map(),
+            dynamic: configs_of(ResourceType::BROKER)
                 .map(|(id, map)| (id.parse().ok(), map))
                 .collect_map(),
             directories: image
                 .cluster
                 .brokers
                 .values()
-                .map(|it| (it.id, it.log_dirs.clone()))
+                .map(|broker| (broker.id, broker.log_dirs.clone()))
                 .collect_map(),
-            group_acls: of_groups(image.acls.by_id().values().map(|acl| &**acl)),
+            group_acls: group_acls_among(image.acls.by_id().values().map(|acl| &**acl)),
             ..Self::default()
         };
+
         for topic in image.topics.iter() {
             if vltava_metadata::mirrors::is_mirrored(image, &topic.name) {
                 facts.mirrored.insert(topic.name.to_string());
@@ -131,8 +133,11 @@ impl Facts {
         facts
     }
 
+    /// Notes that `part` of the cluster is unknown, if asking for it has failed.
     fn note(&mut self, part: impl Into<String>, outcome: Result<(), ClientError>) {
-        self.unknown.extend(outcome.err().map(|error| (part.into(), error.to_string())));
+        if let Err(error) = outcome {
+            self.unknown.push((part.into(), error.to_string()));
+        }
     }
 }
 
@@ -141,7 +146,7 @@ pub(crate) fn has_groups(settings: &Settings) -> bool {
     settings.get("authorizer.groups.enable").is_some_and(|text| vltava_config::is_true(text))
 }
 
-fn of_groups<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<Acl> {
+fn group_acls_among<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<Acl> {
     acls.filter(|acl| is_group_or_role(&acl.principal)).cloned().collect()
 }
 
@@ -154,15 +159,15 @@ pub(crate) async fn visit(
     way: Way,
     facts: &mut Facts,
 ) -> bool {
-    let mut own = None;
+    let mut own_client = None;
     if let Some(config) = config
         && let Ok(outbound) = Outbound::load(config)
     {
-        let brokers = brokers_of(config, image);
+        let brokers = broker_addresses(config, image);
         if way == Way::In {
             try_connections(
                 "controller",
-                &controllers_of(config, image),
+                &controller_addresses(config, image),
                 &outbound.controllers,
                 facts,
             )
@@ -171,40 +176,50 @@ pub(crate) async fn visit(
         if way == Way::In && config.is_broker() {
             try_connections("broker", &brokers, &outbound.brokers, facts).await;
         }
-        own = (!brokers.is_empty())
-            .then(|| Cluster::new(&brokers.join(","), settings(&outbound.brokers), TIME_LIMIT));
+        if !brokers.is_empty() {
+            own_client =
+                Some(Cluster::new(&brokers.join(","), settings(&outbound.brokers), TIME_LIMIT));
+        }
     }
-    let Some(mut cluster) = named.or(own) else {
+
+    let Some(mut cluster) = named.or(own_client) else {
         facts.unknown.push((
             "the cluster".to_owned(),
             "this node has no address by which to reach a broker".to_owned(),
         ));
         return false;
     };
+
     let asked = ask(&mut cluster, facts).await;
     let has_answered = asked.is_ok();
     facts.note("the cluster", asked);
     if has_answered && way != Way::In {
         match vltava_client::mirrors::stored(&mut cluster, None).await {
-            Ok(all) => {
-                let live = all.into_iter().filter(|one| one.mirror.phase != Phase::Stopped);
-                facts.mirrored = live.map(|one| one.topic).collect();
+            Ok(stored) => {
+                let live =
+                    stored.into_iter().filter(|described| described.mirror.phase != Phase::Stopped);
+                facts.mirrored = live.map(|described| described.topic).collect();
                 let topics = vltava_client::mirrors::questions::side(&mut cluster)
                     .await
                     .unwrap_or_default()
                     .topics;
-                facts.fenced =
-                    topics.into_iter().filter_map(|(name, it)| it.fence.and(Some(name))).collect();
+                facts.fenced = topics
+                    .into_iter()
+                    .filter(|(_, topic)| topic.fence.is_some())
+                    .map(|(name, _)| name)
+                    .collect();
             }
             // The broker is Kafka, which has no mirrors. The facts from the metadata log are enough.
             Err(ClientError::Unsupported(_)) => {}
             Err(error) => facts.note("the cluster mirrors", Err(error)),
         }
     }
+
     if has_answered {
-        let seen = health::look(&mut cluster).await;
-        let outcome = seen.map(|seen| facts.layout = Some(layout_of(&seen)));
-        facts.note("the replicas", outcome);
+        match health::look(&mut cluster).await {
+            Ok(seen) => facts.layout = Some(layout_of(&seen)),
+            Err(error) => facts.note("the replicas", Err(error)),
+        }
     }
     if let Some(layout) = facts.layout.as_ref().filter(|layout| !layout.voters.is_empty()) {
         // Drop nodes that are neither brokers nor voters: a removed controller stays registered.
@@ -227,10 +242,12 @@ fn settings(security: &Security) -> vltava_client::Settings {
 
 /// The addresses at which this node reaches brokers. A controller has no settings for that, so it needs a PLAINTEXT
 /// listener.
-fn brokers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
+fn broker_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
     let name = config.inter_broker_listener_name();
-    let serving =
-        image.iter().flat_map(|image| image.cluster.brokers.values()).filter(|it| !it.fenced);
+    let serving = image
+        .iter()
+        .flat_map(|image| image.cluster.brokers.values())
+        .filter(|broker| !broker.fenced);
     let endpoints = serving.filter_map(|broker| {
         if config.is_broker() {
             broker.endpoint(&name)
@@ -238,21 +255,24 @@ fn brokers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
             broker.listeners.iter().find(|endpoint| endpoint.security_protocol == 0)
         }
     });
-    let mut all: Vec<_> =
+    let mut addresses: Vec<_> =
         endpoints.map(|endpoint| host_port(&endpoint.host, endpoint.port)).collect();
+
+    // Without a metadata log, the node's own address is the only one known.
     let own = config.advertised_broker_listeners().find(|listener| listener.name == name);
     if let Some(own) = own
-        && all.is_empty()
+        && addresses.is_empty()
     {
         let host =
             if own.host.is_empty() { vltava_runtime::host_name::host_name() } else { &own.host };
-        all.push(host_port(host, own.port));
+        addresses.push(host_port(host, own.port));
     }
-    all
+    addresses
 }
 
-fn controllers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
-    let voters = config.controller_quorum_voters().iter().map(|it| host_port(&it.host, it.port));
+fn controller_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
+    let voters =
+        config.controller_quorum_voters().iter().map(|voter| host_port(&voter.host, voter.port));
     let servers = config
         .controller_quorum_bootstrap_servers()
         .iter()
@@ -261,18 +281,22 @@ fn controllers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
     let registered = image
         .iter()
         .flat_map(|image| image.cluster.controllers.values())
-        .filter_map(|it| it.endpoint(&name))
-        .map(|it| host_port(&it.host, it.port));
+        .filter_map(|controller| controller.endpoint(&name))
+        .map(|endpoint| host_port(&endpoint.host, endpoint.port));
+
+    let mut addresses: BTreeSet<_> = voters.chain(servers).collect();
     // Static voters are reached only at the addresses in the file.
-    let is_fixed = !config.controller_quorum_voters().is_empty();
-    let all: BTreeSet<_> = voters.chain(servers).chain(registered.filter(|_| !is_fixed)).collect();
-    all.into_iter().collect()
+    if config.controller_quorum_voters().is_empty() {
+        addresses.extend(registered);
+    }
+    addresses.into_iter().collect()
 }
 
-/// Connects to nodes of one `kind`. A single unreachable node is left to the health check.
+/// Connects to nodes of one `kind` with this node's own certificate and login, and notes those that
+/// refuse them. A single unreachable node is left to the health check.
 async fn try_connections(kind: &str, addresses: &[String], security: &Security, facts: &mut Facts) {
     let mut is_reached = false;
-    let mut last = Ok(());
+    let mut last_error = Ok(());
     for address in addresses.iter().take(TRIED_MAX) {
         let name = format!("the {kind} at {address}");
         let opened =
@@ -291,11 +315,11 @@ async fn try_connections(kind: &str, addresses: &[String], security: &Security, 
                 is_reached = true;
                 facts.refusals.push((name, error.to_string()));
             }
-            Err(error) => last = Err(error),
+            Err(error) => last_error = Err(error),
         }
     }
     if !is_reached {
-        facts.note(format!("this node's connections to {kind}s"), last);
+        facts.note(format!("this node's connections to {kind}s"), last_error);
     }
 }
 
@@ -312,39 +336,49 @@ async fn ask_versions(
     };
     let answer = connection.ask(&request).await?;
     ClientError::check(answer.error_code, None)?;
+
     facts
         .apis
         .insert(name, connection.versions().map(|(api, min, max)| (api, (min, max))).collect_map());
     facts.is_migrating |= answer.zk_migration_ready;
-    facts
-        .features
-        .extend(answer.finalized_features.into_iter().map(|it| (it.name, it.max_version_level)));
+    facts.features.extend(
+        answer
+            .finalized_features
+            .into_iter()
+            .map(|feature| (feature.name, feature.max_version_level)),
+    );
     Ok(answer
         .supported_features
         .iter()
-        .find(|it| it.name == METADATA_VERSION)
-        .map(|it| it.max_version))
+        .find(|feature| feature.name == METADATA_VERSION)
+        .map(|feature| feature.max_version))
 }
 
 /// Collects the cluster's facts from its brokers. Fails if none answers; refused requests are noted as unknown.
 pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), ClientError> {
     let mut metadata = admin::topics::whole(cluster).await?;
-    let hidden = Vec::from_iter(metadata.topics.extract_if(.., |it| admin::topics::is_hidden(it)));
-    let why =
-        health::lacks_permission("Describe", hidden.iter().filter_map(|it| it.name.as_deref()));
+    let hidden =
+        Vec::from_iter(metadata.topics.extract_if(.., |topic| admin::topics::is_hidden(topic)));
+    let why = health::lacks_permission(
+        "Describe",
+        hidden.iter().filter_map(|topic| topic.name.as_deref()),
+    );
     facts.unknown.extend(why.map(|why| (TOPIC_SETTINGS.to_owned(), why)));
     facts.cluster_id = metadata.cluster_id;
+
     for id in metadata.brokers.iter().map(|broker| broker.node_id) {
         let outcome = ask_broker(cluster, id, facts).await;
         facts.note(format!("broker {id}"), outcome);
     }
+
     let topics: Vec<_> = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
     let outcome = ask_settings(cluster, ResourceType::TOPIC, &topics, &mut facts.topics).await;
     facts.note(TOPIC_SETTINGS, outcome);
     if facts.files.values().any(has_groups) {
-        let found = admin::acls::all(cluster).await;
-        let outcome = found.map(|all| facts.group_acls = of_groups(all.iter().flatten()));
-        facts.note("the ACLs of groups and roles", outcome);
+        match admin::acls::all(cluster).await {
+            Ok(acls) => facts.group_acls = group_acls_among(acls.iter().flatten()),
+            Err(error) => facts.note("the ACLs of groups and roles", Err(error)),
+        }
     }
     // Kafka before 4.1 cannot list the settings of groups, and has none that would matter.
     if let Ok(groups) = admin::settings::resources(cluster, ResourceType::GROUP.0).await {
@@ -368,19 +402,23 @@ async fn ask_settings(
     cluster: &mut Cluster,
     kind: ResourceType,
     names: &[String],
-    all: &mut BTreeMap<String, Settings>,
+    by_name: &mut BTreeMap<String, Settings>,
 ) -> Result<(), ClientError> {
     let source = if kind == ResourceType::TOPIC { Source::DynamicTopic } else { Source::Group };
     let mut outcome = Ok(());
     for names in names.chunks(RESOURCES_MAX) {
         for result in cluster.ask(&describe_request(kind.0, names, Scope::All)).await?.results {
-            all.entry(result.resource_name.clone()).or_default().extend(values(&result, source));
+            by_name
+                .entry(result.resource_name.clone())
+                .or_default()
+                .extend(values(&result, source));
             outcome = outcome.and(ClientError::check(result.error_code, result.error_message));
         }
     }
     outcome
 }
 
+/// Notes the versions, the log directories and the settings of broker `id`.
 async fn ask_broker(
     cluster: &mut Cluster,
     id: NodeId,
@@ -389,13 +427,17 @@ async fn ask_broker(
     let connection = cluster.node(id).await?;
     let release = ask_versions(&connection, format!("broker {id}"), facts).await?;
     facts.releases.extend(release.map(|release| (id, release)));
+
     let dirs = log_dirs::describe(cluster, id, None).await?;
     for dir in dirs.results {
         for (partition, _) in log_dirs::replicas(&dir).filter(|(_, copy)| copy.is_future_key) {
             facts.moves.entry(id).or_default().insert(partition);
         }
-        facts.offline_dirs.extend((dir.error_code != 0).then_some((id, dir.log_dir)));
+        if dir.error_code != 0 {
+            facts.offline_dirs.push((id, dir.log_dir));
+        }
     }
+
     for result in connection.ask(&describe_request(BROKER, [id], Scope::All)).await?.results {
         ClientError::check(result.error_code, result.error_message.clone())?;
         facts.dynamic.entry(Some(id)).or_default().extend(values(&result, Source::DynamicBroker));

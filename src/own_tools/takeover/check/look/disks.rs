@@ -61,10 +61,11 @@ pub(crate) struct Replica {
 
 /// All directories of the node, that of its metadata log included.
 pub(crate) fn look(config: &Config) -> Vec<Dir> {
-    config.all_log_dirs().into_iter().map(directory).collect()
+    config.all_log_dirs().into_iter().map(read_directory).collect()
 }
 
-fn directory(path: PathBuf) -> Dir {
+/// Lists one log directory. What cannot be read is noted in the result, and is no error.
+fn read_directory(path: PathBuf) -> Dir {
     let mut dir = Dir {
         is_locked: lock_of(&path).is_some(),
         is_clean: path.join(CLEAN_SHUTDOWN).exists(),
@@ -77,6 +78,7 @@ fn directory(path: PathBuf) -> Dir {
         path: path.clone(),
         ..Dir::default()
     };
+
     let entries = match Disk.list(&path) {
         Ok(entries) => entries,
         Err(error) => {
@@ -88,17 +90,20 @@ fn directory(path: PathBuf) -> Dir {
         Ok(properties) => dir.properties = properties,
         Err(error) => dir.errors.push(error.to_string()),
     }
+
     // Without the recovery point checkpoint all records count as not synced, as they do for the server.
     let points =
         checkpoint::read(&Disk, &path.join(checkpoint::RECOVERY_POINTS)).unwrap_or_default();
     for entry in entries.into_iter().filter(|entry| entry.is_dir) {
         match names::directory(&entry.name) {
-            Directory::Partition(at) if at.topic == METADATA_TOPIC => dir.has_metadata_log = true,
-            Directory::Partition(at) => {
-                let recovery_point = points.get(&at).copied().unwrap_or(0);
-                dir.add_replica(at, path.join(&entry.name), recovery_point);
+            Directory::Partition(partition) if partition.topic == METADATA_TOPIC => {
+                dir.has_metadata_log = true
             }
-            Directory::Future(at) => dir.arriving.push(at),
+            Directory::Partition(partition) => {
+                let recovery_point = points.get(&partition).copied().unwrap_or(0);
+                dir.add_replica(partition, path.join(&entry.name), recovery_point);
+            }
+            Directory::Future(partition) => dir.arriving.push(partition),
             Directory::Other => dir.foreign.push(entry.name),
             Directory::Stray(_) | Directory::Deleted(_) => {}
         }
@@ -132,9 +137,10 @@ impl Dir {
 pub(crate) fn segments(dir: &Path) -> io::Result<Vec<(Offset, u64)>> {
     let segment =
         |name: &str| Some((names::offset(name, names::LOG)?, Disk.len(&dir.join(name)).ok()?));
-    let mut all: Vec<_> = Disk.list(dir)?.iter().filter_map(|entry| segment(&entry.name)).collect();
-    all.sort_unstable();
-    Ok(all)
+    let mut segments: Vec<_> =
+        Disk.list(dir)?.iter().filter_map(|entry| segment(&entry.name)).collect();
+    segments.sort_unstable();
+    Ok(segments)
 }
 
 /// The growth of the logs in bytes per second since they were listed, measured over at least `time`.
@@ -143,8 +149,8 @@ pub(crate) async fn growth(dirs: &[Dir], time: Duration) -> Option<u64> {
     tokio::time::sleep(time.saturating_sub(since.elapsed())).await;
     let grown = |replica: &Replica| {
         let (base, size) = replica.segments.last().copied()?;
-        let now = segments(&replica.path).ok()?.into_iter().filter(|(other, _)| *other >= base);
-        Some(now.map(|(_, size)| size).sum::<u64>().saturating_sub(size))
+        let current = segments(&replica.path).ok()?.into_iter().filter(|(other, _)| *other >= base);
+        Some(current.map(|(_, size)| size).sum::<u64>().saturating_sub(size))
     };
     let bytes: u64 = dirs.iter().flat_map(|dir| &dir.replicas).filter_map(grown).sum();
     Some((bytes as f64 / since.elapsed().as_secs_f64()) as u64)

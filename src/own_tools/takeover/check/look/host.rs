@@ -22,6 +22,7 @@ pub(crate) struct Port {
     pub(crate) is_own: bool,
     /// Whether the running node holds the port, and so frees it when it stops.
     pub(crate) is_held: bool,
+    /// The error of a trial to open the port.
     pub(crate) refusal: Option<io::Error>,
 }
 
@@ -41,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) unwritable: Vec<(PathBuf, Vec<PathBuf>)>,
 }
 
+/// Tries the node's ports, and checks the rights of `user` to the configuration's `files` and to the
+/// log directories.
 pub(crate) fn look(
     config: &Config,
     files: &BTreeSet<PathBuf>,
@@ -48,30 +51,34 @@ pub(crate) fn look(
     process: Option<&Process>,
     user: &User,
 ) -> Host {
-    let first = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    let port_start = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
     let mut machine = Host {
         ports: ports(config, process, dirs.iter().any(|dir| dir.is_locked)),
-        first_free_port: first.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(1024),
+        first_free_port: port_start.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(1024),
         files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         ..Host::default()
     };
     if user.id == 0 {
         return machine;
     }
-    let all = files.iter().chain(dirs.iter().map(|dir| &dir.path));
-    machine.barriers = all.filter_map(|path| user.barrier(path)).collect();
+
+    let paths = files.iter().chain(dirs.iter().map(|dir| &dir.path));
+    machine.barriers = paths.filter_map(|path| user.barrier(path)).collect();
     let is_closed =
         |path: &&PathBuf| path.metadata().is_ok_and(|file| !user.may(path, &file, READ));
     machine.unreadable = files.iter().filter(is_closed).cloned().collect();
     for dir in dirs {
         let mut denied = Vec::new();
         walk(&dir.path, 2, user, &mut denied);
-        machine.unwritable.extend((!denied.is_empty()).then(|| (dir.path.clone(), denied)));
+        if !denied.is_empty() {
+            machine.unwritable.push((dir.path.clone(), denied));
+        }
     }
     machine
 }
 
-/// Adds `path` to `denied` if the user may not change it, and so the files up to `depth` levels below it.
+/// Adds `path` to `denied` if the user may not change it, and does the same for the files up to
+/// `depth` levels below it.
 fn walk(path: &Path, depth: usize, user: &User, denied: &mut Vec<PathBuf>) {
     let Ok(file) = path.metadata() else { return };
     if !user.may(path, &file, READ | WRITE | if file.is_dir() { ENTER } else { 0 }) {
@@ -86,14 +93,18 @@ fn walk(path: &Path, depth: usize, user: &User, denied: &mut Vec<PathBuf>) {
     }
 }
 
+/// Lists the ports of the node, and tries to open those that the running node does not hold. If its
+/// process cannot be inspected, `is_running` serves to guess which those are.
 fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Port> {
     let held = process.and_then(|process| process.ports.as_ref());
     let exporter = process.and_then(|process| process.line.exporter_port());
-    let listeners = config.listeners().iter();
-    let listeners =
-        listeners.map(|one| (format!("listeners ({})", one.name), (&*one.host, one.port), false));
-    let own = config.http_listeners().map(|(key, address)| (key.to_owned(), address, true));
+    let listeners = config.listeners().iter().map(|listener| {
+        (format!("listeners ({})", listener.name), (&*listener.host, listener.port), false)
+    });
+    let http_listeners =
+        config.http_listeners().map(|(key, address)| (key.to_owned(), address, true));
     let is_vltava = process.is_some_and(|process| process.line.is_vltava);
+
     let port = |(key, (host, number), is_own): (String, (&str, u16), bool)| {
         let is_held = match held {
             Some(held) => held.contains(&number),
@@ -103,5 +114,5 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
         let refusal = if is_held { None } else { TcpListener::bind((host, number)).err() };
         Port { key, number, is_own, is_held, refusal }
     };
-    listeners.chain(own).filter(|(_, (_, number), _)| *number != 0).map(port).collect()
+    listeners.chain(http_listeners).filter(|(_, (_, number), _)| *number != 0).map(port).collect()
 }

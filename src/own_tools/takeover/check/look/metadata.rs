@@ -40,33 +40,37 @@ pub fn stored_image(dir: &Path) -> Result<Image, Error> {
     read(dir).map(|stored| stored.image)
 }
 
+/// Replays the metadata log in the partition directory `dir`.
 fn replay(dir: &Path) -> Result<Stored, Error> {
     let began = Instant::now();
     let mut loader = Loader::default();
     let mut migration = 0;
-    let mut each = |record: MetadataRecord| {
+    let mut apply = |record: MetadataRecord| {
         if let MetadataRecord::ZkMigrationState(state) = &record {
             migration = state.zk_migration_state;
         }
         loader.replay(&record)
     };
+
     // The snapshot at offset 0 has the first records of a new cluster, which the log repeats.
     let latest = snapshot::list(&Disk, dir)?.pop().filter(|id| id.offset > 0);
     if let Some(id) = latest {
         let bytes = snapshot::read(&Disk, dir, id)?;
-        snapshot::decode(&bytes, &mut each)
-            .map_err(|error| within(&dir.join(id.file_name()), &error))?;
+        snapshot::decode(&bytes, &mut apply)
+            .map_err(|error| corrupt(&dir.join(id.file_name()), &error))?;
     }
+
     let from = latest.map_or(0, |id| id.offset);
-    let all = match segments(dir) {
+    let log_segments = match segments(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        all => all.map_err(Error::io(dir.display()))?,
+        listed => listed.map_err(Error::io(dir.display()))?,
     };
-    let first = all.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
-    for (at, (base, _)) in all.iter().enumerate().skip(first) {
+    let first = log_segments.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
+    for (index, (base, _)) in log_segments.iter().enumerate().skip(first) {
         let path = dir.join(names::file(*base, names::LOG));
-        replay_segment(&path, (*base, from), at + 1 == all.len(), &mut each)?;
+        replay_segment(&path, *base, from, index + 1 == log_segments.len(), &mut apply)?;
     }
+
     // Discard a metadata transaction that is still open at the end of the log.
     let _ = loader.replay(&MetadataRecord::AbortTransaction(Default::default()));
     let image = loader.take(Provenance::EMPTY).map(|(image, _)| image).unwrap_or_default();
@@ -76,33 +80,34 @@ fn replay(dir: &Path) -> Result<Stored, Error> {
 /// Passes on the records of a segment that begins at `base`, from the offset `from` on.
 fn replay_segment(
     path: &Path,
-    (base, from): (Offset, Offset),
+    base: Offset,
+    from: Offset,
     is_last: bool,
-    each: &mut impl FnMut(MetadataRecord) -> Result<(), Error>,
+    apply: &mut impl FnMut(MetadataRecord) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let file = Disk::open_to_read(path).map_err(Error::io(path.display()))?;
     let end = file.len().map_err(Error::io(path.display()))?;
     let mut scanner = Scanner::batches(&*file, 0, end, base);
     loop {
-        let found = match scanner.next_header() {
-            Ok(Some(found)) if found.header.next_offset() <= from => continue,
-            Ok(Some(found)) => found,
+        let entry = match scanner.next_header() {
+            Ok(Some(entry)) if entry.header.next_offset() <= from => continue,
+            Ok(Some(entry)) => entry,
             Ok(None) => return Ok(()),
             // An incomplete batch at the end of the last segment is still being written by the node.
             Err(Bad::Short) if is_last => return Ok(()),
-            Err(bad) => return Err(within(path, &bad)),
+            Err(bad) => return Err(corrupt(path, &bad)),
         };
-        let batch = scanner.batch(&found).map_err(|bad| within(path, &bad))?;
-        batch.check_crc().map_err(|error| within(path, &error))?;
+        let batch = scanner.batch(&entry).map_err(|bad| corrupt(path, &bad))?;
+        batch.check_crc().map_err(|error| corrupt(path, &error))?;
         each_record(
             &batch,
             BATCH_BYTES_MAX,
-            |offset, record| if offset < from { Ok(()) } else { each(record) },
+            |offset, record| if offset < from { Ok(()) } else { apply(record) },
         )
-        .map_err(|error| within(path, &error))?;
+        .map_err(|error| corrupt(path, &error))?;
     }
 }
 
-fn within(path: &Path, error: &dyn std::fmt::Display) -> Error {
+fn corrupt(path: &Path, error: &dyn std::fmt::Display) -> Error {
     Error::Corrupt(format!("{}: {error}", path.display()))
 }

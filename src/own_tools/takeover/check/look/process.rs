@@ -42,8 +42,8 @@ impl Process {
 
     /// Whether the node's `server.properties` is the file `path`.
     pub(crate) fn has_file(&self, path: &Path) -> bool {
-        let own = self.file().and_then(|file| file.canonicalize().ok());
-        own.is_some() && own == path.canonicalize().ok()
+        let own_file = self.file().and_then(|file| file.canonicalize().ok());
+        own_file.is_some() && own_file == path.canonicalize().ok()
     }
 }
 
@@ -62,15 +62,21 @@ pub(crate) fn find(
         .iter()
         .filter_map(|dir| lock_of(dir)?.pid)
         .find_map(|pid| read(pid.as_raw_nonzero().get().unsigned_abs()));
-    Ok(by_lock.or_else(|| {
-        let entries = fs::read_dir("/proc").ok()?.flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let is_node = |pid: &u32| {
+    Ok(by_lock.or_else(|| find_by_file(file)))
+}
+
+/// Searches all processes for a node that was started with `file`.
+fn find_by_file(file: &Path) -> Option<Process> {
+    fs::read_dir("/proc")
+        .ok()?
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
+        .filter(|pid| {
             CommandLine::new(&strings(*pid, "cmdline").unwrap_or_default(), &BTreeMap::new())
                 .is_node
-        };
-        pids.filter(is_node).filter_map(read).find(|process| process.has_file(file))
-    }))
+        })
+        .filter_map(read)
+        .find(|process| process.has_file(file))
 }
 
 /// The lock that a process holds on a log directory. Only queries it, and takes no lock.
@@ -85,9 +91,11 @@ fn strings(pid: u32, name: &str) -> Option<Vec<String>> {
     Some(String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect())
 }
 
+/// Reads what `/proc` has about a process. Returns `None` if there is no such process.
 fn read(pid: u32) -> Option<Process> {
     let text = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok();
+
     // Java reads further options from `@FILE`.
     let expand = |argument: String| {
         let path =
@@ -96,10 +104,11 @@ fn read(pid: u32) -> Option<Process> {
             .map_or_else(|| vec![argument], |text| words(&text))
     };
     let arguments: Vec<String> = strings(pid, "cmdline")?.into_iter().flat_map(expand).collect();
-    let variables: Option<BTreeMap<_, _>> = strings(pid, "environ").map(|all| {
-        let pairs = all.iter().filter_map(|pair| pair.split_once('='));
+    let variables: Option<BTreeMap<_, _>> = strings(pid, "environ").map(|entries| {
+        let pairs = entries.iter().filter_map(|pair| pair.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
     });
+
     let sockets = sockets(pid);
     let tables = text("net/tcp") + &text("net/tcp6");
     let limits = text("limits");
@@ -139,8 +148,10 @@ fn listening(tables: &str, sockets: &BTreeSet<String>) -> BTreeSet<u16> {
     const LISTEN: &str = "0A";
     let port = |line: &str| {
         let fields: Vec<_> = line.split_whitespace().collect();
-        let is_ours = *fields.get(3)? == LISTEN && sockets.contains(*fields.get(9)?);
-        u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok().filter(|_| is_ours)
+        if *fields.get(3)? != LISTEN || !sockets.contains(*fields.get(9)?) {
+            return None;
+        }
+        u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()
     };
     tables.lines().filter_map(port).collect()
 }

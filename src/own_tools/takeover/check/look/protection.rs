@@ -24,29 +24,33 @@ pub(crate) struct Protection {
     pub(crate) endings: BTreeSet<(Millis, String, String)>,
 }
 
+/// Loads the security settings of each listener and of outbound connections, and the master keys.
 pub(crate) fn look(config: &Config) -> Protection {
-    let mut found = Protection::default();
+    let mut protection = Protection::default();
     let now = Clock::System.now();
     for listener in config.listeners() {
         match ListenerSecurity::load(config, &listener.name) {
             Ok(security) => {
                 let first = security.tls.and_then(|server| server.first_to_end());
-                found
+                protection
                     .endings
                     .extend(first.map(|first| (first.ends_at_ms - now, first.subject, first.end)));
             }
-            Err(why) => {
-                found.errors.entry(why).or_default().push(format!("listener {}", listener.name))
-            }
+            Err(why) => protection
+                .errors
+                .entry(why)
+                .or_default()
+                .push(format!("listener {}", listener.name)),
         }
     }
+
     if let Err(why) = Outbound::load(config) {
-        found.errors.entry(why).or_default().push("connections to other nodes".to_owned());
+        protection.errors.entry(why).or_default().push("connections to other nodes".to_owned());
     }
     for why in problems_of_keys(config) {
-        found.errors.entry(why).or_default().push("encryption.keys.location".to_owned());
+        protection.errors.entry(why).or_default().push("encryption.keys.location".to_owned());
     }
-    found
+    protection
 }
 
 /// The problems of the key file, and of the master keys that a broker would not get from Vault.
@@ -91,11 +95,13 @@ pub(crate) fn key_folders(config: &Config) -> impl Iterator<Item = &String> {
 pub(crate) fn keys_in_pem(config: &Config) -> Vec<(String, String)> {
     let text = |(name, value): (&String, &String)| {
         let text = if name.ends_with("ssl.keystore.location") {
-            user_file::read_text(value).ok()
+            user_file::read_text(value).ok()?
+        } else if name.ends_with("ssl.keystore.key") {
+            value.clone()
         } else {
-            name.ends_with("ssl.keystore.key").then(|| value.clone())
+            return None;
         };
-        Some((name.clone(), text?))
+        Some((name.clone(), text))
     };
     config.originals().iter().filter_map(text).collect()
 }

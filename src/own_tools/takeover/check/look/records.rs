@@ -40,24 +40,27 @@ struct Segment<'a> {
     is_last: bool,
 }
 
-/// Reads at most `budget` bytes, in equal shares of all segments.
+/// Reads at most `budget` bytes, in equal shares of all segments. Encrypted replicas are left out.
 pub(crate) fn read(dirs: &[Dir], mut budget: u64) -> Records {
-    let mut all = Vec::new();
-    let mut records = Records::default();
+    let mut segments = Vec::new();
     for replica in
         dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.has_data_keys)
     {
         let last = replica.segments.last().map(|(base, _)| *base);
-        all.extend(replica.segments.iter().filter(|(_, size)| *size > 0).map(|&(base, size)| {
-            let path = replica.path.join(names::file(base, names::LOG));
-            Segment { at: &replica.at, path, base, size, is_last: last == Some(base) }
-        }));
+        segments.extend(replica.segments.iter().filter(|(_, size)| *size > 0).map(
+            |&(base, size)| {
+                let path = replica.path.join(names::file(base, names::LOG));
+                Segment { at: &replica.at, path, base, size, is_last: last == Some(base) }
+            },
+        ));
     }
     // Smallest first, so that large segments get the budget that small ones leave unused.
-    all.sort_by_key(|segment| segment.size);
+    segments.sort_by_key(|segment| segment.size);
+
+    let mut records = Records::default();
     let began = Instant::now();
-    for (done, segment) in all.iter().enumerate() {
-        let share = budget / (all.len() - done) as u64;
+    for (done, segment) in segments.iter().enumerate() {
+        let share = budget / (segments.len() - done) as u64;
         let before = records.bytes;
         if let Err(error) = scan(segment, share, &mut records) {
             records.note(&segment.path, &error);
@@ -78,6 +81,8 @@ impl Records {
     }
 }
 
+/// Checks the batches in the first `share` bytes of a segment, and notes in `records` if they are
+/// damaged or of an old format.
 fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<()> {
     let file = Disk::open_to_read(&segment.path)?;
     // Compaction may have replaced the file since it was listed.
@@ -87,18 +92,19 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
     } else {
         Scanner::headers(&*file, 0, end, segment.base)
     };
+
     let (position, bad) = loop {
         let position = scanner.position();
-        let found = match scanner.next_header() {
-            Ok(Some(found)) if found.end() <= share => found,
+        let entry = match scanner.next_header() {
+            Ok(Some(entry)) if entry.end() <= share => entry,
             Ok(_) => {
                 records.skipped_bytes += end - position;
                 return Ok(());
             }
             Err(bad) => break (position, bad),
         };
-        records.bytes += found.end() - position;
-        if let Err(bad) = scanner.batch(&found).and_then(|batch| Ok(batch.check_crc()?)) {
+        records.bytes += entry.end() - position;
+        if let Err(bad) = scanner.batch(&entry).and_then(|batch| Ok(batch.check_crc()?)) {
             // The last batch of the active segment may be half written.
             if segment.is_last && !matches!(scanner.next_header(), Ok(Some(_))) {
                 return Ok(());
@@ -106,6 +112,7 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
             break (position, bad);
         }
     };
+
     match bad {
         Bad::Io(error) => return Err(error),
         _ if old_format::is_record(&*file, position, end)? => {

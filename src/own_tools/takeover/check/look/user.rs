@@ -35,6 +35,7 @@ pub(crate) fn find(name: Option<&str>, process: Option<&Process>) -> Result<User
         let id = id.map_err(|_| Failure::misread(format!("there is no user {name}")))?;
         return Ok(User { name: name.to_owned(), id, groups: groups_of(name) });
     }
+
     let (id, groups) = process.and_then(|process| process.owner.clone()).unwrap_or_else(|| {
         let others = rustix::process::getgroups().unwrap_or_default();
         let groups = others.into_iter().chain([rustix::process::getegid()]);
@@ -46,16 +47,22 @@ pub(crate) fn find(name: Option<&str>, process: Option<&Process>) -> Result<User
 /// Asks the program `id`, which also knows the users of directory services.
 fn ask(option: &str, name: &str) -> Option<String> {
     let output = Command::new("id").args([option, "--", name]).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    if !output.status.success() {
+        return None;
+    }
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 impl User {
     /// Whether this user has `rights` to a file. One with an access control list passes: the list is not read.
     pub(super) fn may(&self, path: &Path, file: &Metadata, rights: u32) -> bool {
-        let shift = match (file.uid() == self.id, self.groups.contains(&file.gid())) {
-            (true, _) => 6,
-            (false, true) => 3,
-            (false, false) => 0,
+        // The mode has three bits each for the owner, the group and all others.
+        let shift = if file.uid() == self.id {
+            6
+        } else if self.groups.contains(&file.gid()) {
+            3
+        } else {
+            0
         };
         let has_list =
             || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 1024][..]).is_ok();
