@@ -99,9 +99,9 @@ pub(crate) fn id(text: &str) -> Result<NodeId, Failure> {
 pub(crate) fn number(parsed: &Parsed, option: &str) -> Result<Option<i64>, Failure> {
     let Some(text) = parsed.value(option) else { return Ok(None) };
     let number = text.parse().ok().filter(|number| *number > 0);
-    let wrong =
-        || Failure::misread(format!("--{option} needs a whole number above 0, not '{text}'"));
-    number.map(Some).ok_or_else(wrong)
+    number.map(Some).ok_or_else(|| {
+        Failure::misread(format!("--{option} needs a whole number above 0, not '{text}'"))
+    })
 }
 
 /// Joins elements with commas.

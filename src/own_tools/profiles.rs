@@ -141,6 +141,27 @@ fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Reads the password from the file of `--password-file`, or from standard input.
+fn read_password(parsed: &Parsed) -> Result<String, Failure> {
+    let Some(file) = parsed.value("password-file") else {
+        return Err(Failure::misread("--user needs --password-file; - is standard input"));
+    };
+    // `--password` is short for this option, so the name of the file may be the password, and the
+    // error must not repeat it.
+    let text =
+        user_file::read_text(if file == "-" { "/dev/stdin" } else { file }).map_err(|_| {
+            Failure::new(
+                "--password-file needs a text file that you can read, or - for standard input",
+            )
+        })?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Quotes a value for `sasl.jaas.config`.
+fn quote_for_jaas(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
 /// The client properties that the options stand for.
 fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
     let mut properties = Properties::new();
@@ -159,21 +180,11 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
     }
 
     if let Some(user) = parsed.value("user") {
-        let missing = || Failure::misread("--user needs --password-file; - is standard input");
-        let file = parsed.value("password-file").ok_or_else(missing)?;
-        let password = user_file::read_text(if file == "-" { "/dev/stdin" } else { file });
-        // `--password` is short for this option, so the name of the file may be the password.
-        let password = password.map_err(|_| {
-            Failure::new(
-                "--password-file needs a text file that you can read, or - for standard input",
-            )
-        })?;
-        let password = password.trim_end_matches(['\r', '\n']);
+        let password = read_password(parsed)?;
         let mechanism = parsed.value("mechanism").unwrap_or("SCRAM-SHA-512").to_uppercase();
         let module = if mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
-        let quoted =
-            |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-        let login = format!("username={} password={}", quoted(user), quoted(password));
+        let login =
+            format!("username={} password={}", quote_for_jaas(user), quote_for_jaas(&password));
         set("sasl.mechanism", &mechanism);
         set("sasl.jaas.config", &format!("{MODULES}.{module}LoginModule required {login};"));
         if parsed.has("registry") {
@@ -187,12 +198,14 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
         tool::properties_in(&Vec::from_iter(parsed.values("set").iter().map(String::as_str)));
     properties.retain(|(key, _)| property(&more, key).is_none());
     properties.extend(more);
-    for (_, file) in properties
-        .iter_mut()
-        .filter(|(key, file)| key.ends_with(".location") && Path::new(file).exists())
-    {
+    for (key, file) in &mut properties {
         // A profile is used from any folder.
-        *file = std::path::absolute(&file).map_or(file.clone(), |path| path.display().to_string());
+        if key.ends_with(".location")
+            && Path::new(file).exists()
+            && let Ok(path) = std::path::absolute(&file)
+        {
+            *file = path.display().to_string();
+        }
     }
     properties.extend(stores_for_registry(&properties));
     Ok(properties)

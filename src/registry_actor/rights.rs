@@ -229,6 +229,7 @@ fn weight(rule: &Rule<'_>) -> u8 {
 }
 
 impl Rights for Acls<'_> {
+    /// Decides by the ACLs or the policy, and records the decision.
     fn may(&self, need: Need, subject: Option<&str>) -> bool {
         let Some(authorizer) = &self.context.authorizer else { return true };
         // Without a subject the request is about the whole registry, which anybody may read.

@@ -115,10 +115,11 @@ impl Usage {
                     guesses::check_switch(option, value.as_deref()).map_err(Stop::Usage)?;
                     None
                 }
-                Takes::One | Takes::Many => {
-                    let missing = || Stop::Usage(format!("--{name} needs a value."));
-                    Some(value.or_else(|| args.next().cloned()).ok_or_else(missing)?)
-                }
+                Takes::One | Takes::Many => Some(
+                    value
+                        .or_else(|| args.next().cloned())
+                        .ok_or_else(|| Stop::Usage(format!("--{name} needs a value.")))?,
+                ),
                 Takes::Perhaps => {
                     // A negative number is a value.
                     let is_next_a_value = args
@@ -235,8 +236,9 @@ impl Given {
     /// The value of an option as a number.
     pub fn number<N: std::str::FromStr>(&self, name: &str) -> Result<Option<N>, Exception> {
         let Some(text) = self.value(name)? else { return Ok(None) };
-        let wrong = || Exception::plain(format!("--{name} needs a whole number, not '{text}'."));
-        java::parse_integer(text).map(Some).ok_or_else(wrong)
+        java::parse_integer(text).map(Some).ok_or_else(|| {
+            Exception::plain(format!("--{name} needs a whole number, not '{text}'."))
+        })
     }
 
     /// The only one of `actions` that was given. `listed` is how the tool's error lists them.

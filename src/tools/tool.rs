@@ -185,11 +185,13 @@ pub fn properties_of(path: &str) -> Result<Properties, Exception> {
 
 /// The properties that options such as `--command-property` give: `name=value`, or a name alone.
 pub fn properties_in(values: &[&str]) -> Properties {
-    let split = |text: &&str| match text.split_once('=') {
-        Some((name, value)) => (name.to_owned(), value.to_owned()),
-        None => ((*text).to_owned(), String::new()),
-    };
-    values.iter().map(split).collect()
+    values
+        .iter()
+        .map(|text| match text.split_once('=') {
+            Some((name, value)) => (name.to_owned(), value.to_owned()),
+            None => ((*text).to_owned(), String::new()),
+        })
+        .collect()
 }
 
 /// The error of a call that was retried until the cluster's deadline.

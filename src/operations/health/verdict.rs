@@ -238,9 +238,10 @@ impl Seen {
 
     /// Everything that is wrong with a node or unknown about it, sorted by node id.
     pub fn troubles(&self) -> Vec<Problem> {
-        let lags =
-            |id: &NodeId| Code::MetadataLags.problem("does not keep up with the metadata").on(*id);
-        let mut troubles = Vec::from_iter(self.stale.difference(&self.silent_voters()).map(lags));
+        let mut troubles =
+            Vec::from_iter(self.stale.difference(&self.silent_voters()).map(|id| {
+                Code::MetadataLags.problem("does not keep up with the metadata").on(*id)
+            }));
         for problem in self.problems.iter().filter(|problem| problem.severity != Severity::Fine) {
             // If the controller does not hear from it either, the broker is not merely out of the tool's reach.
             let is_down = problem.code == Code::Unanswered && self.stale.contains(&problem.node);

@@ -120,10 +120,9 @@ impl<'a> Switcher<'a> {
             Err(why) => why,
         };
 
-        let unfinished = |then: String| {
+        if self.cancel(order.serial).await.map_err(|then| {
             Failed::Unfinished(if then == why { then } else { format!("{why} Then: {then}") })
-        };
-        if self.cancel(order.serial).await.map_err(unfinished)? {
+        })? {
             return Err(Failed::TakenBack(why));
         }
 

@@ -35,10 +35,10 @@ fn choose<'a>(mut acts: Vec<&'a Entry>, name: &str) -> Result<&'a Entry, String>
     let later = &acts[undone.map_or(0, |index| index + 1)..];
     let open = Vec::from_iter(later.iter().filter(|entry| entry.remark.is_none()));
     match open.as_slice() {
-        [] => {
-            let missing = || format!("{name} is not in the list that `vltava undo` prints");
-            acts.last().copied().ok_or_else(missing)
-        }
+        [] => acts
+            .last()
+            .copied()
+            .ok_or_else(|| format!("{name} is not in the list that `vltava undo` prints")),
         [only] => Ok(only),
         several => {
             let ids = Vec::from_iter(several.iter().map(|entry| entry.id.as_str())).join(", ");

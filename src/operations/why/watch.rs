@@ -181,9 +181,13 @@ async fn next_record(
 async fn history(cluster: &mut Cluster, facts: &Facts) -> Vec<Event> {
     let overtaken = facts.partitions.iter().filter(|(_, reading)| reading.deleted() > 0);
     let topics = BTreeSet::from_iter(overtaken.map(|(place, _)| place.topic.clone()));
-    let of_topic = |topic| Question { topic: Some(topic), ..Question::default() };
     let mut questions = vec![Question { group: Some(facts.group.clone()), ..Question::default() }];
-    questions.extend(topics.into_iter().take(EXPLAINED_MAX).map(of_topic));
+    questions.extend(
+        topics
+            .into_iter()
+            .take(EXPLAINED_MAX)
+            .map(|topic| Question { topic: Some(topic), ..Question::default() }),
+    );
     let is_change =
         |event: &Event| event.group.is_empty() && matches!(event.kind, Kind::Setting | Kind::Data);
     recall(cluster, questions, |event| event.group == facts.group || is_change(event)).await

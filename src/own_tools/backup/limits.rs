@@ -228,10 +228,11 @@ pub(super) async fn alter(
 
 /// Formats setting changes as a person would type them.
 pub(super) fn text(changes: &Changes) -> String {
-    let pair = |(name, value): (&String, &Option<String>)| {
-        format!("{name}={}", value.as_deref().unwrap_or("(default)"))
-    };
-    changes.iter().map(pair).collect::<Vec<_>>().join(",")
+    changes
+        .iter()
+        .map(|(name, value)| format!("{name}={}", value.as_deref().unwrap_or("(default)")))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]

@@ -131,9 +131,9 @@ impl Place {
                 for batch in files.chunks(ASKED_AT_ONCE) {
                     let answers = together(batch.iter().map(|file| bucket.has(&file.name))).await;
                     for (file, is_there) in batch.iter().zip(answers) {
-                        let unread =
-                            |why| Exception::plain(format!("{} cannot be read: {why}", file.name));
-                        if !is_there.map_err(unread)? {
+                        if !is_there.map_err(|why| {
+                            Exception::plain(format!("{} cannot be read: {why}", file.name))
+                        })? {
                             return Ok(true);
                         }
                     }

@@ -63,16 +63,16 @@ pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
 
     // Take over partitions from the broker that is preferred most often, while that narrows the gap.
     loop {
-        let count = |id: &NodeId| counts.get(id).copied().unwrap_or(0);
-        let first = |index: usize| {
-            candidates.get(index).and_then(|(_, partition)| partition.replicas.first().copied())
-        };
-        let most =
-            (0..candidates.len()).rev().max_by_key(|index| first(*index).map(|id| count(&id)));
-        let Some((index, from)) = most.and_then(|index| Some((index, first(index)?))) else {
-            break;
-        };
-        if count(&from) < count(&id) + 2 {
+        let count = |id: NodeId| counts.get(&id).copied().unwrap_or(0);
+        // Searching backwards makes the first of equal candidates win.
+        let busiest = candidates
+            .iter()
+            .enumerate()
+            .rev()
+            .filter_map(|(index, (_, partition))| Some((index, *partition.replicas.first()?)))
+            .max_by_key(|&(_, preferred)| count(preferred));
+        let Some((index, from)) = busiest else { break };
+        if count(from) < count(id) + 2 {
             break;
         }
 

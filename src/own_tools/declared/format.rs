@@ -156,13 +156,12 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<T> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Named<T>, A::Error> {
         let mut entries = Vec::new();
         while let Some((name, value)) = map.next_entry::<Spanned<String>, Option<T>>()? {
-            let empty = || {
+            let value = value.ok_or_else(|| {
                 serde::de::Error::custom(format!(
                     "{} has no value (a topic or a user can have {{}})",
                     name.value
                 ))
-            };
-            let value = value.ok_or_else(empty)?;
+            })?;
             entries.push((name.value, name.referenced.line(), value));
         }
         Ok(Named(entries))

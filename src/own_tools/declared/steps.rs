@@ -327,16 +327,6 @@ impl Plan {
         limits: &Settings,
     ) -> Result<(), String> {
         let rules = TopicRules::of(config);
-        let number = |given: Option<i32>, key| {
-            given.or(present.defaults.as_ref()?.get(key)?.parse().ok())?.try_into().ok()
-        };
-        let sizes = |topic: &Topic| {
-            [
-                number(topic.partitions, "num.partitions"),
-                number(topic.replicas.map(i32::from), "default.replication.factor"),
-            ]
-            .map(|size| size.unwrap_or(1))
-        };
 
         let mut after = present.topics.clone();
         for Step { item, action, .. } in &self.steps {
@@ -356,16 +346,12 @@ impl Plan {
                 Action::Set(..) | Action::Remove => {}
             }
 
-            let view = |settings, [partitions, replicas]: [usize; 2]| topic_rules::Topic {
-                name,
-                partitions,
-                replicas,
-                settings,
-            };
-            let new = view(&topic.config, sizes(topic));
-            let broken = rules.as_ref().and_then(|rules| match present.topics.get(name) {
-                Some(old) => rules.newly_broken(rules, view(&old.config, sizes(old)), new),
-                None => rules.broken_by(new),
+            let broken = rules.as_ref().and_then(|rules| {
+                let new = for_rules(name, topic, present);
+                match present.topics.get(name) {
+                    Some(old) => rules.newly_broken(rules, for_rules(name, old, present), new),
+                    None => rules.broken_by(new),
+                }
             });
             if let Some(rule) = broken {
                 return Err(wanted.about(item, format!("it would break the rule {rule}")));
@@ -378,7 +364,7 @@ impl Plan {
             let sum: usize = after
                 .iter()
                 .filter(|(name, _)| name.starts_with(prefix))
-                .map(|(_, topic)| sizes(topic)[0])
+                .map(|(name, topic)| for_rules(name, topic, present).partitions)
                 .sum();
             let grows = |step: &&Step| {
                 matches!(&step.item, Item::Topic(name) if name.starts_with(prefix))
@@ -397,6 +383,19 @@ impl Plan {
     pub(super) fn text(&self) -> String {
         let remarks = self.unmet.iter().chain(&self.extra).map(|line| format!("! {line}\n"));
         self.steps.iter().map(|step| format!("{step}\n")).chain(remarks).collect()
+    }
+}
+
+/// Describes a topic as the rules see it. A size that the files leave out is the brokers' default.
+fn for_rules<'a>(name: &'a str, topic: &'a Topic, present: &Present) -> topic_rules::Topic<'a> {
+    let size = |given: Option<i32>, key: &str| -> Option<usize> {
+        given.or(present.defaults.as_ref()?.get(key)?.parse().ok())?.try_into().ok()
+    };
+    topic_rules::Topic {
+        name,
+        partitions: size(topic.partitions, "num.partitions").unwrap_or(1),
+        replicas: size(topic.replicas.map(i32::from), "default.replication.factor").unwrap_or(1),
+        settings: &topic.config,
     }
 }
 

@@ -35,6 +35,7 @@ struct Present {
 }
 
 impl Present {
+    /// Reads the sizes of all topics, and the settings of those in the plan or in the record.
     async fn read(job: &Job, cluster: &mut Cluster) -> Result<Self, ClientError> {
         let mut present =
             Self { cluster_wide: dynamic_settings(cluster, "").await?, ..Self::default() };

@@ -23,8 +23,10 @@ use vltava_tools::say;
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
     let Some(users) = &job.plan.users else { return Ok(()) };
-    let with_rules = |user: &User| (user.name.clone(), user.acls.iter().cloned().collect());
-    let wanted: Users = users.iter().map(with_rules).collect_map();
+    let wanted: Users = users
+        .iter()
+        .map(|user| (user.name.clone(), user.acls.iter().cloned().collect()))
+        .collect_map();
     let applied = job.record().users;
 
     // Record the old and the new ACLs first, so that the next run knows of everything that this one

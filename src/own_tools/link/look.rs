@@ -122,6 +122,7 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     })
 }
 
+/// Reads all topics, with the settings that are compared.
 async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, ClientError> {
     let mut topics = BTreeMap::new();
     for topic in cluster.metadata(None, false).await?.topics {

@@ -55,8 +55,10 @@ impl Cut {
 
 fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
     let verb = if is_allowed { "loses" } else { "would lose" };
-    let line = |cut: &Cut| format!("{}-{} {verb} {}\n", cut.topic, cut.partition, cut.parts());
-    let mut text: String = cuts.iter().map(line).collect();
+    let mut text: String = cuts
+        .iter()
+        .map(|cut| format!("{}-{} {verb} {}\n", cut.topic, cut.partition, cut.parts()))
+        .collect();
     if is_allowed && !cuts.is_empty() {
         text.push_str(ASIDE);
     }

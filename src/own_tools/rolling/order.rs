@@ -40,8 +40,12 @@ pub(super) fn members(
     let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
     let is_unnamed = |id: &&NodeId| members.iter().all(|member| member.id != **id);
     let unnamed: BTreeSet<_> = replicas.filter(is_unnamed).copied().collect();
-    let bare = |id| Member { id, host: String::new(), controller: None, votes: false };
-    members.extend(unnamed.into_iter().map(bare));
+    members.extend(unnamed.into_iter().map(|id| Member {
+        id,
+        host: String::new(),
+        controller: None,
+        votes: false,
+    }));
     members
 }
 

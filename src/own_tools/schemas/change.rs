@@ -26,12 +26,12 @@ pub(super) const MODE: Setting =
 
 /// A reference from `NAME=SUBJECT:VERSION`. A subject may have colons of its own.
 fn reference(text: &str) -> Result<Value, Failure> {
-    let wrong =
-        || Failure::misread(format!("--reference needs NAME=SUBJECT:VERSION, not '{text}'"));
     let (name, rest) = text
         .split_once('=')
         .filter(|(name, rest)| !name.is_empty() && !rest.is_empty())
-        .ok_or_else(wrong)?;
+        .ok_or_else(|| {
+            Failure::misread(format!("--reference needs NAME=SUBJECT:VERSION, not '{text}'"))
+        })?;
     let numbered =
         rest.rsplit_once(':').and_then(|(subject, number)| Some((subject, version(number).ok()?)));
     let (subject, number) = numbered.unwrap_or((rest, -1));

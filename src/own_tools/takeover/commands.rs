@@ -19,31 +19,36 @@ pub(super) struct Commands {
     pub(super) start: String,
 }
 
+/// Returns the command that `option` gives, or else with `--systemd` the command `by_systemd`, with
+/// the service of `software` filled in. A dry run needs none, and gets an empty one.
+fn template(
+    parsed: &Parsed,
+    option: &str,
+    by_systemd: &str,
+    software: Software,
+) -> Result<String, Failure> {
+    let service = match software {
+        Software::Kafka => parsed.value("kafka-service").unwrap_or("kafka"),
+        Software::Vltava => parsed.value("vltava-service").unwrap_or("vltava"),
+    };
+    match parsed.value(option).filter(|text| !text.trim().is_empty()) {
+        Some(text) => Ok(text.replace("{service}", service)),
+        None if parsed.has("systemd") => Ok(by_systemd.replace("{service}", service)),
+        None if parsed.has("dry-run") => Ok(String::new()),
+        None => Err(Failure::misread(format!(
+            "--{option} is missing: name the commands that stop and start a node, or give --systemd"
+        ))),
+    }
+}
+
 impl Commands {
     /// The commands that put `target` on a node.
     pub(super) fn parse(parsed: &Parsed, target: Software) -> Result<Self, Failure> {
-        let service = |software: Software| match software {
-            Software::Kafka => parsed.value("kafka-service").unwrap_or("kafka"),
-            Software::Vltava => parsed.value("vltava-service").unwrap_or("vltava"),
-        };
-        let template = |option: &str, by_systemd: &'static str, software: Software| {
-            let given = parsed.value(option).filter(|text| !text.trim().is_empty());
-            match given {
-                Some(text) => Ok(text.replace("{service}", service(software))),
-                None if parsed.has("systemd") => {
-                    Ok(by_systemd.replace("{service}", service(software)))
-                }
-                None if parsed.has("dry-run") => Ok(String::new()),
-                None => Err(Failure::misread(format!(
-                    "--{option} is missing: name the commands that stop and start a node, or give --systemd"
-                ))),
-            }
-        };
         let back = if target == Software::Kafka { "--back" } else { "" };
         Ok(Self {
             check: parsed.value("check").map(|text| text.replace("{back}", back)),
-            stop: template("stop", SYSTEMD_STOP, target.other())?,
-            start: template("start", SYSTEMD_START, target)?,
+            stop: template(parsed, "stop", SYSTEMD_STOP, target.other())?,
+            start: template(parsed, "start", SYSTEMD_START, target)?,
         })
     }
 

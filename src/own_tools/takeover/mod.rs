@@ -52,10 +52,9 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let time_limit = rolling::time_limit(parsed)?;
     // Refuse wrong ids before the cluster is asked.
     command::ids(parsed, "nodes")?;
-    let client = |file| tool::cluster_of(parsed, Some(file));
     let controllers = parsed
         .value("controller-config")
-        .map(client)
+        .map(|file| tool::cluster_of(parsed, Some(file)))
         .transpose()
         .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
 

@@ -144,8 +144,8 @@ pub(crate) fn complete(
 
     let profile = Profile::load(&name)?;
     if !has_address {
-        let missing = || format!("{}: the profile has no {key}", profile.path);
-        let address = property(&profile.properties, key).ok_or_else(missing)?;
+        let address = property(&profile.properties, key)
+            .ok_or_else(|| format!("{}: the profile has no {key}", profile.path))?;
         line.add(option.name(), address.trim().to_owned());
     }
 

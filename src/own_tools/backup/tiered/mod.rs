@@ -144,8 +144,9 @@ fn key_for_records<'a>(
 }
 
 fn master_keys(settings: &BTreeMap<String, String>) -> Result<MasterKeys, Failure> {
-    let lack = || Failure::new(format!("the settings lack {KEYS_LOCATION}"));
-    let path = settings.get(KEYS_LOCATION).ok_or_else(lack)?;
+    let path = settings
+        .get(KEYS_LOCATION)
+        .ok_or_else(|| Failure::new(format!("the settings lack {KEYS_LOCATION}")))?;
     let keys = vltava_tools::key_file::open(path.trim(), || Ok(settings.clone()));
     Ok(MasterKeys::of(keys.map_err(Failure::new)?))
 }

@@ -89,16 +89,17 @@ pub(super) async fn obstacles_of_cluster(
     let way = if back { Way::Back(None) } else { Way::In };
     judge::cluster::judge(&facts, way, &Settings::new(), &mut findings);
 
-    let line = |finding: &report::Finding| {
-        format!("{}: {}. Next: {}", finding.place, finding.cause, finding.next)
-    };
     // Without the settings of topics, tiered and encrypted topics would go unnoticed.
     let unseen = facts
         .unknown
         .iter()
         .filter(|(part, _)| part == TOPIC_SETTINGS)
         .map(|(part, why)| format!("{part} are unknown: {why}"));
-    Ok(findings.with_level(Level::Obstacle).map(line).chain(unseen).collect())
+    Ok(findings
+        .with_level(Level::Obstacle)
+        .map(|finding| format!("{}: {}. Next: {}", finding.place, finding.cause, finding.next))
+        .chain(unseen)
+        .collect())
 }
 
 /// Examines the node's settings, directories, machine and process, and then the cluster, and prints

@@ -60,8 +60,9 @@ impl Written {
         let mut settings: Settings =
             parse_properties(&bytes).unwrap_or_default().into_iter().collect_map();
         for text in overrides {
-            let wrong = || Failure::misread(format!("--override {text}: it should be key=value"));
-            let (name, value) = text.split_once('=').ok_or_else(wrong)?;
+            let (name, value) = text.split_once('=').ok_or_else(|| {
+                Failure::misread(format!("--override {text}: it should be key=value"))
+            })?;
             settings.insert(name.trim().to_owned(), value.trim().to_owned());
         }
         Ok(Self { path: path.to_owned(), bytes, overrides: overrides.to_vec(), settings })

@@ -8,7 +8,7 @@ use vltava_client::admin::settings::{self, BROKER};
 use vltava_operations::why::{Answer, recall};
 use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::principal::{GROUP, Groups};
-use vltava_security::vocabulary::Operation;
+use vltava_security::vocabulary::{Operation, ResourceType};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const HAS_GROUPS: &str = "authorizer.groups.enable";
@@ -28,20 +28,7 @@ pub(in crate::why) async fn acl(
     let kinds = "topic:NAME, group:NAME, transactional-id:NAME or cluster";
     let (resource_type, name) = acl::resource(resource)
         .ok_or_else(|| Failure::misread(format!("'{resource}' is not a resource: use {kinds}")))?;
-    let operation = Operation::from_name(operation)
-        .filter(|operation| resource_type.operations().contains(operation))
-        .ok_or_else(|| {
-            let known = resource_type
-                .operations()
-                .iter()
-                .map(|operation| operation.spelled())
-                .collect::<Vec<_>>()
-                .join(", ");
-            Failure::misread(format!(
-                "'{operation}' is not one of the operations of a {}: {known}",
-                resource_type.spelled()
-            ))
-        })?;
+    let operation = parse_operation(operation, resource_type)?;
     if !principal.contains(':') {
         return Err(Failure::misread(format!(
             "'{principal}' is not a principal, such as User:{principal}"
@@ -59,8 +46,12 @@ pub(in crate::why) async fn acl(
     )
     .await?;
     let value = |key: &str| configured.get(key).cloned().flatten().unwrap_or_default();
-    let super_users = value(SUPER_USERS);
-    let super_users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
+    let super_users = value(SUPER_USERS)
+        .split(';')
+        .map(str::trim)
+        .filter(|user| !user.is_empty())
+        .map(str::to_owned)
+        .collect();
 
     let is_wanted = |event: &Event| {
         let is_of_resource = event.group == name || event.topics.contains_key(&name);
@@ -70,14 +61,14 @@ pub(in crate::why) async fn acl(
     };
     let events = recall(cluster, vec![Question::default()], is_wanted).await;
 
-    Ok(acl::explain(&Facts {
+    let facts = Facts {
         principal: principal.to_owned(),
         host: host.to_owned(),
         operation,
         resource_type,
         name,
         authorizer: value(AUTHORIZER),
-        super_users: super_users.map(str::to_owned).collect(),
+        super_users,
         allows_everyone: value(ALLOW_EVERYONE) == "true",
         has_groups: value(HAS_GROUPS).trim().eq_ignore_ascii_case("true"),
         groups,
@@ -86,6 +77,21 @@ pub(in crate::why) async fn acl(
             .filter(|key| configured.get(*key).is_some_and(Option::is_none))
             .collect(),
         acls: acls::all(cluster).await?.unwrap_or_default(),
-    })
-    .after(&events))
+    };
+    Ok(acl::explain(&facts).after(&events))
+}
+
+/// Parses the name of an operation that resources of this type have.
+fn parse_operation(name: &str, resource_type: ResourceType) -> Result<Operation, Failure> {
+    let operations = resource_type.operations();
+    if let Some(operation) = Operation::from_name(name)
+        && operations.contains(&operation)
+    {
+        return Ok(operation);
+    }
+    let known = Vec::from_iter(operations.iter().map(|operation| operation.spelled())).join(", ");
+    Err(Failure::misread(format!(
+        "'{name}' is not one of the operations of a {}: {known}",
+        resource_type.spelled()
+    )))
 }

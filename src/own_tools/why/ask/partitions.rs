@@ -77,10 +77,6 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
 
     let mut lacking = Vec::new();
     for (place, partition) in partitions {
-        let behind = |id: NodeId, ends: &BTreeMap<NodeId, Ends>| {
-            let end = |id: &NodeId| ends.get(id)?.get(place).copied();
-            Some((end(&partition.leader?)? - end(&id)?).max(0))
-        };
         let mut missing = Vec::new();
         for id in absent(partition) {
             let end = now.get(&id).and_then(|ends| ends.get(place)).copied();
@@ -95,7 +91,9 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
                 },
                 is_new: is_new(&seen, place, id),
                 throttle: throttle(cluster, place, id).await,
-                behind: behind(id, &before).zip(behind(id, &now)).map(|(then, now)| [then, now]),
+                behind: lag(&before, place, partition, id)
+                    .zip(lag(&now, place, partition, id))
+                    .map(|(then, now)| [then, now]),
                 over_ms,
                 since_ms: match end {
                     Some(end) if lacking.len() < DATED_MAX => age(cluster, place, end).await,
@@ -115,6 +113,18 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
 
     let answer = isr::explain(subject, partition_count, &lacking).after(&events);
     Ok(problems.iter().filter_map(problem::cause).fold(answer, Answer::because))
+}
+
+/// By how many records the replica on broker `id` is behind its leader, if both have told their `ends`.
+fn lag(
+    ends: &BTreeMap<NodeId, Ends>,
+    place: &TopicPartition,
+    partition: &Partition,
+    id: NodeId,
+) -> Option<Offset> {
+    let leader_end = ends.get(&partition.leader?)?.get(place)?;
+    let replica_end = ends.get(&id)?.get(place)?;
+    Some((leader_end - replica_end).max(0))
 }
 
 /// The events of these partitions, which belong to one topic, and those of the brokers that they lack.

@@ -336,10 +336,9 @@ pub(crate) fn check_security(properties: &Properties) -> Result<(), String> {
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
             return given.get(name).cloned();
         };
-        let parse = |text: &String| key.parse(text).ok();
         given
             .get(name)
-            .and_then(parse)
+            .and_then(|text| key.parse(text).ok())
             .or_else(|| key.default_value())
             .map(|value| value.to_string())
     };

@@ -202,11 +202,14 @@ fn culprit(settings: &Settings, why: &str) -> Option<String> {
 
     let mut names: Vec<_> = settings.keys().filter(|name| !is_essential(name)).collect();
     names.sort_by_key(|name| why.find(name.as_str()).unwrap_or(usize::MAX));
-    let is_named = |name: &&&String| why.contains(name.as_str());
-    let repairs_all = names.iter().find(|name| error_without(name).is_none());
-    let repairs_this =
-        || names.iter().filter(is_named).find(|name| error_without(name).as_deref() != Some(why));
-    repairs_all.or_else(repairs_this).map(|name| (*name).clone())
+    if let Some(name) = names.iter().copied().find(|name| error_without(name).is_none()) {
+        return Some(name.clone());
+    }
+    names
+        .into_iter()
+        .filter(|name| why.contains(name.as_str()))
+        .find(|name| error_without(name).as_deref() != Some(why))
+        .cloned()
 }
 
 /// Reports settings for ZooKeeper. Returns whether the node runs with it.

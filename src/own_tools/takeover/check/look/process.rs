@@ -96,14 +96,17 @@ fn read(pid: u32) -> Option<Process> {
     let text = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok();
 
-    // Java reads further options from `@FILE`.
-    let expand = |argument: String| {
-        let path =
-            argument.strip_prefix('@').map(|path| directory.clone().unwrap_or_default().join(path));
-        path.and_then(|path| fs::read_to_string(path).ok())
-            .map_or_else(|| vec![argument], |text| words(&text))
-    };
-    let arguments: Vec<String> = strings(pid, "cmdline")?.into_iter().flat_map(expand).collect();
+    let mut arguments = Vec::new();
+    for argument in strings(pid, "cmdline")? {
+        // Java reads further options from `@FILE`.
+        if let Some(file) = argument.strip_prefix('@')
+            && let Ok(text) = fs::read_to_string(directory.clone().unwrap_or_default().join(file))
+        {
+            arguments.extend(words(&text));
+        } else {
+            arguments.push(argument);
+        }
+    }
     let variables: Option<BTreeMap<_, _>> = strings(pid, "environ").map(|entries| {
         let pairs = entries.iter().filter_map(|pair| pair.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
