@@ -75,8 +75,11 @@ async fn read_brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     Ok(Seen { cluster_id: described.cluster_id, brokers: described.brokers, ..Seen::default() })
 }
 
-/// Sets `seen.quorum`. If the first broker cannot reach the active controller, a few others are
-/// tried, because one such broker does not prove that no controller is active.
+/// Sends DescribeQuorum with `unknown_tags`, and stores the result in `seen.quorum`, which is `None`
+/// if no active controller has answered.
+///
+/// Brokers forward the request to the active controller. If the first broker cannot reach it, a few
+/// others are tried, because one such broker does not prove that no controller is active.
 async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen, unknown_tags: UnknownTags) {
     let request = DescribeQuorumRequest { unknown_tags, ..quorum::request() };
     let mut brokers = seen.asked_brokers();
@@ -86,7 +89,7 @@ async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen, unknown_tags: Unknow
 
     seen.quorum = None;
     if brokers.is_empty() {
-        // The node of the bootstrap address may still answer.
+        // No broker is known to answer, but the node of the bootstrap address may still do so.
         let asked = tokio::time::timeout(CONTROLLER_TIMEOUTS[0], cluster.ask(&request)).await;
         if let Ok(answer) = asked {
             seen.note_quorum(answer.and_then(quorum::described));
@@ -121,6 +124,8 @@ impl Seen {
             .collect()
     }
 
+    /// Stores a description of the quorum that names a leader, or the fact that the user may not
+    /// ask. Any other answer is ignored, so that another broker can still supply one.
     fn note_quorum(&mut self, answer: Result<PartitionDataResponse, ClientError>) {
         match answer {
             Ok(quorum) if quorum.leader_id >= 0 => self.quorum = Some(quorum),
@@ -157,8 +162,6 @@ async fn read_topics(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), Clien
     let hidden = seen.topics.extract_if(.., |topic| topics::is_hidden(topic));
     seen.hidden = hidden.filter_map(|topic| topic.name).collect();
 
-    let has_missing_replicas =
-        |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
     read_min_isr(cluster, seen, has_missing_replicas).await?;
     if seen.quorum.is_none() || !seen.topics.iter().any(has_missing_replicas) {
         return Ok(());
@@ -169,10 +172,14 @@ async fn read_topics(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), Clien
         Err(ClientError::Api(_)) => Vec::new(),
         ongoing => ongoing?,
     };
-    for (place, reassignment) in ongoing {
-        seen.adding.insert((place.topic, place.partition), reassignment.adding);
+    for (partition, reassignment) in ongoing {
+        seen.adding.insert((partition.topic, partition.partition), reassignment.adding);
     }
     Ok(())
+}
+
+fn has_missing_replicas(topic: &MetadataResponseTopic) -> bool {
+    topic.partitions.iter().any(lacks_replicas)
 }
 
 async fn read_min_isr(

@@ -27,6 +27,7 @@ impl Seen {
     /// Formats the report for a person: the verdict, then controllers, brokers, partitions and the
     /// problems of single nodes.
     pub fn text(&self) -> String {
+        // Writing to a `String` cannot fail, so the results of `writeln!` are ignored in this file.
         let mut text = format!("cluster {}: {}\n\n", self.cluster_id, self.verdict().name());
         self.describe_controllers(&mut text);
         self.describe_brokers(&mut text);
@@ -36,17 +37,17 @@ impl Seen {
             let _ = writeln!(text, "service       {state}, for nodes {}", nodes.join(", "));
         }
 
-        // All brokers find the same wrong clock or misplaced setting, so such a notice is printed
-        // once, with all its nodes.
-        let mut shared = BTreeMap::<_, Vec<_>>::new();
+        // A safeguard notice reports a wrong clock or a misplaced setting. All brokers find the same
+        // one, so it is printed once, with all its nodes.
+        let mut nodes_by_notice = BTreeMap::<_, Vec<_>>::new();
         for problem in self.troubles() {
             if problem.code == Code::Safeguard {
-                shared.entry(problem.text).or_default().push(problem.node.to_string());
+                nodes_by_notice.entry(problem.text).or_default().push(problem.node.to_string());
             } else {
                 let _ = writeln!(text, "node {:<8} {}", problem.node, problem.text);
             }
         }
-        for (notice, nodes) in shared {
+        for (notice, nodes) in nodes_by_notice {
             let _ = writeln!(text, "node {:<8} {notice}", nodes.join(","));
         }
 
@@ -71,9 +72,10 @@ impl Seen {
         let leader = quorum.leader_id;
         let _ = writeln!(text, "controllers   {count}, active: {leader}");
 
-        let end = self.leader().map_or(0, |leader| leader.log_end_offset);
+        let leader_end = self.leader().map_or(0, |leader| leader.log_end_offset);
         for voter in quorum.current_voters.iter().filter(|voter| voter.replica_id != leader) {
-            let behind = end - voter.log_end_offset.max(0);
+            // The end offset is -1 if the leader does not know it.
+            let behind = leader_end - voter.log_end_offset.max(0);
             let state = match self.silence(voter) {
                 None => "has never fetched".to_owned(),
                 Some(ms) if ms >= SILENT_MS => {
@@ -114,52 +116,14 @@ impl Seen {
 
     /// Formats the report for programs. Unlike the text, it lists every unhealthy partition.
     pub fn json(&self) -> Value {
-        let silent = self.silent_voters();
-        let end = self.leader().map_or(0, |leader| leader.log_end_offset);
-        let voter_json = |voter: &ReplicaState| {
-            json!({
-                "id": voter.replica_id,
-                "lag": end - voter.log_end_offset.max(0),
-                "silent": silent.contains(&voter.replica_id),
-            })
-        };
-
         let quorum = self.quorum.as_ref().map(|quorum| {
+            let voters = quorum.current_voters.iter().map(|voter| self.voter_json(voter));
             json!({
                 "leader": quorum.leader_id,
                 "epoch": quorum.leader_epoch,
-                "voters": quorum.current_voters.iter().map(voter_json).collect::<Vec<_>>(),
+                "voters": voters.collect::<Vec<_>>(),
             })
         });
-
-        let broker_json = |broker: &DescribeClusterBroker| {
-            json!({
-                "id": broker.broker_id,
-                "address": host_port(&broker.host, broker.port),
-                "rack": broker.rack,
-                "serves": !broker.is_fenced,
-            })
-        };
-
-        let finding_json = |finding: &Finding<'_>| {
-            json!({
-                "topic": finding.topic,
-                "partition": finding.partition,
-                "state": finding.lack.name(),
-                "why": finding.why,
-            })
-        };
-
-        let problem_json = |problem: Problem| {
-            json!({
-                "node": problem.node,
-                "code": problem.code,
-                "severity": problem.severity,
-                "why": problem.text,
-                "group": problem.group,
-                "strands": problem.strands,
-            })
-        };
 
         json!({
             "cluster": self.cluster_id,
@@ -173,4 +137,42 @@ impl Seen {
             "findings": self.findings().iter().map(finding_json).collect::<Vec<_>>(),
         })
     }
+
+    fn voter_json(&self, voter: &ReplicaState) -> Value {
+        let leader_end = self.leader().map_or(0, |leader| leader.log_end_offset);
+        json!({
+            "id": voter.replica_id,
+            "lag": leader_end - voter.log_end_offset.max(0),
+            "silent": self.silent_voters().contains(&voter.replica_id),
+        })
+    }
+}
+
+fn broker_json(broker: &DescribeClusterBroker) -> Value {
+    json!({
+        "id": broker.broker_id,
+        "address": host_port(&broker.host, broker.port),
+        "rack": broker.rack,
+        "serves": !broker.is_fenced,
+    })
+}
+
+fn finding_json(finding: &Finding<'_>) -> Value {
+    json!({
+        "topic": finding.topic,
+        "partition": finding.partition,
+        "state": finding.lack.name(),
+        "why": finding.why,
+    })
+}
+
+fn problem_json(problem: Problem) -> Value {
+    json!({
+        "node": problem.node,
+        "code": problem.code,
+        "severity": problem.severity,
+        "why": problem.text,
+        "group": problem.group,
+        "strands": problem.strands,
+    })
 }

@@ -107,6 +107,14 @@ pub(super) fn lacks_replicas(partition: &MetadataResponsePartition) -> bool {
     partition.isr_nodes.len() < partition.replica_nodes.len() || partition.leader_id < 0
 }
 
+/// Whether node `id` leads the quorum, or has been caught up with its leader at or after `since`.
+fn has_caught_up(quorum: &PartitionDataResponse, id: NodeId, since: Millis) -> bool {
+    let mut replicas = quorum.current_voters.iter().chain(&quorum.observers);
+    id == quorum.leader_id
+        || replicas
+            .any(|replica| replica.replica_id == id && replica.last_caught_up_timestamp >= since)
+}
+
 /// Says that the user lacks the permission `operation` on `topics`. Returns `None` if `topics` is
 /// empty.
 pub fn lacks_permission<'a>(
@@ -127,12 +135,12 @@ impl Seen {
     /// The health that the report shows. Unlike [`Seen::level`], it also counts problems that are
     /// no reason to hold up a restart.
     pub fn verdict(&self) -> Level {
-        let level = |problem: &Problem| match problem.severity {
+        let levels = self.problems.iter().map(|problem| match problem.severity {
             Severity::Attention => Level::Degraded,
             Severity::Failing => Level::Failing,
             _ => Level::Healthy,
-        };
-        self.problems.iter().map(level).fold(self.level(), Level::max)
+        });
+        levels.fold(self.level(), Level::max)
     }
 
     /// The health of the whole cluster, as far as it matters for restarting a node.
@@ -167,12 +175,16 @@ impl Seen {
         self.quorum_unknown.iter().cloned().chain(hidden).collect()
     }
 
-    /// As [`Seen::unseen`], and the settings without which partitions that lack replicas cannot be judged.
+    /// The reasons why the cluster cannot be fully judged: the user may not describe the quorum, some
+    /// topics, or `min.insync.replicas` of a topic that lacks replicas.
     pub fn unknown(&self) -> Vec<String> {
-        let lacking =
-            self.topics.iter().filter(|topic| topic.partitions.iter().any(lacks_replicas));
+        let under_replicated = self
+            .topics
+            .iter()
+            .filter(|topic| topic.partitions.iter().any(lacks_replicas))
+            .filter_map(|topic| topic.name.as_deref());
         let mut unknown = self.unseen();
-        unknown.extend(self.lacks_min_isr(lacking.filter_map(|topic| topic.name.as_deref())));
+        unknown.extend(self.lacks_min_isr(under_replicated));
         unknown
     }
 
@@ -209,10 +221,10 @@ impl Seen {
 
     /// The replicas that should be in sync and are not.
     fn missing(&self, topic: &str, partition: &MetadataResponsePartition) -> Vec<NodeId> {
-        let place = (topic.to_owned(), partition.partition_index);
-        let adding = self.adding.get(&place).map(Vec::as_slice).unwrap_or_default();
-        let is_missing = |id: &&NodeId| !partition.isr_nodes.contains(id) && !adding.contains(id);
-        partition.replica_nodes.iter().filter(is_missing).copied().collect()
+        let key = (topic.to_owned(), partition.partition_index);
+        let adding = self.adding.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let replicas = partition.replica_nodes.iter().copied();
+        replicas.filter(|id| !partition.isr_nodes.contains(id) && !adding.contains(id)).collect()
     }
 
     /// The time of the quorum's description, by the active controller's clock.
@@ -223,17 +235,10 @@ impl Seen {
     /// The controllers and serving brokers that have not been caught up with the metadata at any time after `since`.
     pub(super) fn not_caught_up(&self, since: Millis) -> BTreeSet<NodeId> {
         let Some(quorum) = &self.quorum else { return BTreeSet::new() };
-        let has_caught_up = |id: NodeId| {
-            let mut replicas = quorum.current_voters.iter().chain(&quorum.observers);
-            id == quorum.leader_id
-                || replicas.any(|replica| {
-                    replica.replica_id == id && replica.last_caught_up_timestamp >= since
-                })
-        };
         let serving =
             self.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id);
         let voters = quorum.current_voters.iter().map(|voter| voter.replica_id);
-        voters.chain(serving).filter(|id| !has_caught_up(*id)).collect()
+        voters.chain(serving).filter(|id| !has_caught_up(quorum, *id, since)).collect()
     }
 
     /// Everything that is wrong with a node or unknown about it, sorted by node id.
@@ -318,31 +323,38 @@ impl Seen {
     fn judge(&self, topic: &str, partition: &MetadataResponsePartition) -> Option<(Lack, String)> {
         let missing = self.missing(topic, partition);
         let min_isr = self.min_isr_of(topic, partition);
-        let reasons = |ids: &[NodeId]| {
-            let reasons = ids.iter().map(|id| self.reason(*id, partition));
-            reasons.collect::<Vec<_>>().join("; ")
-        };
 
         if partition.leader_id < 0 {
-            // With an empty ISR any replica may be an eligible leader: those leave the ISR on stopping (KIP-966).
+            // Explain why each candidate does not lead. If the ISR is empty, any replica may be a
+            // candidate, because eligible leader replicas leave the ISR when they stop (KIP-966).
             let may_lead = if partition.isr_nodes.is_empty() {
                 &partition.replica_nodes
             } else {
                 &partition.isr_nodes
             };
-            return Some((Lack::Leader, reasons(may_lead)));
+            return Some((Lack::Leader, self.reasons(may_lead, partition)));
         }
 
         if partition.isr_nodes.len() < min_isr {
             let why = if missing.is_empty() {
+                // The only replicas outside the ISR are those that a reassignment is adding.
                 format!("{min_isr} replicas must be in sync, and the new ones are not yet")
             } else {
-                reasons(&missing)
+                self.reasons(&missing, partition)
             };
             return Some((Lack::MinIsr, why));
         }
 
-        if missing.is_empty() { None } else { Some((Lack::Replicas, reasons(&missing))) }
+        if missing.is_empty() {
+            return None;
+        }
+        Some((Lack::Replicas, self.reasons(&missing, partition)))
+    }
+
+    /// Joins the reasons why each of `replicas` is not in sync or cannot lead.
+    fn reasons(&self, replicas: &[NodeId], partition: &MetadataResponsePartition) -> String {
+        let reasons = replicas.iter().map(|id| self.reason(*id, partition));
+        reasons.collect::<Vec<_>>().join("; ")
     }
 
     /// The reason why a replica is not in sync or cannot lead.

@@ -1,4 +1,11 @@
 //! What the states of two clusters say about their switch. Pure.
+//!
+//! A switch moves the writes to some topics from a source cluster to a destination cluster that
+//! mirrors them. It *fences* the topics at the source, which makes them refuse writes, and then
+//! *opens* them for writes at the destination. Each cluster stores its own stage of the switch:
+//!
+//! * destination: `Awaiting`, then `Opening` and `Serving`, or else `Cancelled`;
+//! * source: `Leaving`, then `Left`, or `Staying` after a cancellation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,42 +63,45 @@ impl Sides {
         fenced.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Whether the source has yet to learn the outcome of the switch with this serial number.
+    fn source_lags(&self, serial: i64) -> bool {
+        self.of_source().is_none_or(|switch| {
+            switch.serial < serial || (switch.serial == serial && switch.stage == Stage::Leaving)
+        })
+    }
+
     /// Works out how far the switch has come. The state of either cluster may be slightly stale.
     pub fn standing(&self) -> Standing {
-        let at_source = self.of_source();
-        // Whether the source has yet to learn the outcome of the switch with this number.
-        let source_lags = |serial| {
-            at_source.is_none_or(|switch| {
-                switch.serial < serial
-                    || (switch.serial == serial && switch.stage == Stage::Leaving)
-            })
-        };
-
         if let Some(switch) = self.of_destination().cloned() {
             match switch.stage {
                 Stage::Awaiting => return Standing::Undecided(switch),
                 Stage::Opening => return Standing::Decided(switch),
+                // The destination is done, but steps are left at the source.
                 Stage::Serving
-                    if source_lags(switch.serial) || !self.fenced(switch.serial).is_empty() =>
+                    if self.source_lags(switch.serial)
+                        || !self.fenced(switch.serial).is_empty() =>
                 {
                     return Standing::Decided(switch);
                 }
-                Stage::Cancelled if source_lags(switch.serial) => {
+                Stage::Cancelled if self.source_lags(switch.serial) => {
                     return Standing::Cancelled(switch);
                 }
                 _ => {}
             }
         }
 
-        let both = at_source.into_iter().chain(self.of_destination());
+        // No switch is under way in this direction, so any unfinished switch is the opposite one.
+        // So is one that has fenced topics at the destination. (Serial 0 is the fence of a failover.)
+        let switches = self.of_source().into_iter().chain(self.of_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
-        if both.clone().any(|switch| switch.stage.is_under_way())
+        if switches.clone().any(|switch| switch.stage.is_under_way())
             || fences.any(|fence| fence.serial > 0)
         {
-            Standing::Opposed
-        } else {
-            Standing::Idle(both.map(|switch| switch.serial).max().unwrap_or(0).saturating_add(1))
+            return Standing::Opposed;
         }
+
+        let last_serial = switches.map(|switch| switch.serial).max().unwrap_or(0);
+        Standing::Idle(last_serial.saturating_add(1))
     }
 
     /// The source's topics that its clients would miss at the destination, if only `topics` move.
@@ -127,21 +137,24 @@ impl Sides {
         destination: &EndsAnswer,
     ) -> Result<BTreeMap<String, Vec<Offset>>, TopicPartition> {
         let [source_ends, destination_ends] = [source, destination].map(|answer| {
-            // If both a leader and its successor answer, the higher offset counts.
+            // If both a leader and its successor answer, the higher offset counts: it is sorted
+            // last, and so replaces the other in the map.
             let sorted = BTreeSet::from_iter(&answer.ends).into_iter();
             BTreeMap::from_iter(sorted.map(|(topic, number, end)| ((topic, *number), *end)))
         });
         let open = BTreeSet::from_iter(destination.open.iter().map(|(topic, _)| topic));
 
         let mut ends = BTreeMap::<String, Vec<Offset>>::new();
-        for place in self.partitions(topics).filter(|(topic, _)| !open.contains(topic)) {
-            let end = destination_ends
-                .get(&place)
-                .filter(|end| {
-                    source_ends.get(&place) == Some(end) || is_planted("switch-ignores-ends")
-                })
-                .ok_or_else(|| TopicPartition::new(place.0.clone(), place.1))?;
-            ends.entry(place.0.clone()).or_default().push(*end);
+        for (topic, number) in self.partitions(topics).filter(|(topic, _)| !open.contains(topic)) {
+            let key = (topic, number);
+            // `is_planted` switches on a deliberate bug, which the simulator must find.
+            if let Some(end) = destination_ends.get(&key)
+                && (source_ends.get(&key) == Some(end) || is_planted("switch-ignores-ends"))
+            {
+                ends.entry(topic.clone()).or_default().push(*end);
+            } else {
+                return Err(TopicPartition::new(topic.clone(), number));
+            }
         }
         Ok(ends)
     }

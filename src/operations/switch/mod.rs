@@ -1,5 +1,10 @@
 //! Carries out a planned switch between two clusters, for `cluster-mirrors --switch` and the simulator.
 //!
+//! A switch moves the writes to some topics from a source cluster to a destination cluster that
+//! mirrors them. It *fences* the topics at the source, which makes them refuse writes, waits for the
+//! last records, and *opens* the topics for writes at the destination. Each cluster stores its own
+//! [`Stage`] of the switch, and the switches between two clusters have serial numbers.
+//!
 //! It keeps no state of its own. `machine` works out from the state of both clusters how far the
 //! switch has come, and `steps` does what is left. After any error it reads both clusters again.
 //! So a command can be interrupted at any point, and two commands can run at once.
@@ -83,7 +88,8 @@ fn refusal(text: impl Into<String>) -> ClientError {
 
 /// Stores in `cluster` its side of the switch with the cluster whose id is `peer`.
 async fn store(cluster: &mut Cluster, peer: &str, switch: &Switch) -> Result<(), ClientError> {
-    send(cluster, resource_with((SWITCH, peer), "stage", [("state", Some(encode(switch)))])).await
+    let state = ("state", Some(encode(switch)));
+    send(cluster, resource_with((SWITCH, peer), "stage", [state])).await
 }
 
 /// Lifts all fences of a cluster, ends its switch and stops redirecting its clients, without asking
@@ -139,14 +145,15 @@ impl<'a> Switcher<'a> {
         self.persist(ENDING_MAX, async |switcher| Box::pin(switcher.take_back(serial)).await).await
     }
 
-    /// Repeats `attempt` until it succeeds. Returns its last error once `patience` has run out, or
-    /// at once if the user lacks a permission.
+    /// Repeats `attempt` until it succeeds, and returns its result. Returns the text of its last
+    /// error once `patience` has run out, or at once if the user lacks a permission.
     async fn persist(
         &mut self,
         patience: Duration,
         attempt: impl AsyncFn(&mut Self) -> Result<bool, ClientError>,
     ) -> Result<bool, String> {
         let end = Instant::now() + patience;
+        // This text is returned only if the first attempt does not end in time.
         let mut why = "The time is over.".to_owned();
         while let Ok(outcome) = timeout_at(end, attempt(self)).await {
             let error = match outcome {
@@ -154,6 +161,7 @@ impl<'a> Switcher<'a> {
                 Err(error) => error,
             };
 
+            // Tell the operator the reason for waiting only when it changes.
             let previous_why = std::mem::replace(&mut why, error.to_string());
             if previous_why != why {
                 (self.tell)(&format!("waiting: {why}"));
@@ -195,7 +203,8 @@ impl<'a> Switcher<'a> {
     }
 
     /// Makes one attempt to cancel the switch: first at the destination, and then at the source,
-    /// which lifts its fences. Returns `false` if the destination has already decided to open.
+    /// which lifts its fences. Returns `true` if the switch is cancelled or has never begun, and
+    /// `false` if the destination has already decided to open.
     async fn take_back(&mut self, serial: i64) -> Result<bool, ClientError> {
         let sides = self.sides().await?;
         let Some(current) = sides.of_destination().filter(|switch| switch.serial == serial) else {
@@ -211,23 +220,21 @@ impl<'a> Switcher<'a> {
         }
 
         let [source_id, destination_id] = sides.ids(serial);
+        // `Staying` is the stage in which the source takes writes again.
         let staying = Switch { stage: Stage::Staying, link: String::new(), ..current.clone() };
+        // A deliberate bug, which the simulator must find: the fences go before the cancellation.
         if is_planted("switch-lifts-fence-early") {
             store(self.source, &source_id.peer, &staying).await?;
         }
-        store(
-            self.destination,
-            &destination_id.peer,
-            &Switch { stage: Stage::Cancelled, ..current.clone() },
-        )
-        .await?;
+        let cancelled = Switch { stage: Stage::Cancelled, ..current.clone() };
+        store(self.destination, &destination_id.peer, &cancelled).await?;
 
-        // If the source's state does not fit, it has used this number for a switch in the other
-        // direction, and has fenced nothing.
-        if sides
+        // If the source cannot go to `Staying`, it has used this serial number for a switch in the
+        // other direction, and has fenced nothing.
+        let source_may_stay = sides
             .of_source()
-            .is_none_or(|switch| *switch == staying || staying.may_follow(Some(switch)))
-        {
+            .is_none_or(|switch| *switch == staying || staying.may_follow(Some(switch)));
+        if source_may_stay {
             store(self.source, &source_id.peer, &staying).await?;
             steps::set_registry(self.source, &current.terms, &source_id, Stage::Staying).await?;
         }

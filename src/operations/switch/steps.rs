@@ -1,4 +1,10 @@
 //! The steps of a switch, in their order. Each may be repeated.
+//!
+//! A switch moves the writes to some topics from a source cluster to a destination cluster that
+//! mirrors them over a *link*. It *fences* the topics at the source, which makes them refuse writes,
+//! and *opens* them for writes at the destination. Each cluster stores its own [`Stage`]: `Awaiting`,
+//! `Opening` and `Serving` at the destination, `Leaving` and `Left` at the source. A link's *sync*
+//! is the periodic copying of what is not records, such as the offsets of groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -106,7 +112,8 @@ pub(super) async fn set_registry(
     stage: Stage,
 ) -> Result<(), ClientError> {
     if terms.moves_schemas {
-        retry(async || questions::ask(cluster, &RegistryQuestion(id.clone(), stage)).await).await?;
+        let question = RegistryQuestion(id.clone(), stage);
+        retry(async || questions::ask(cluster, &question).await).await?;
     }
     Ok(())
 }
@@ -120,10 +127,17 @@ async fn change_topics<'a>(
 ) -> Result<(), ClientError> {
     let resources = topics.map(|(topic, entries)| {
         let entries = entries.into_iter().chain([(SWITCH, encode(id))]);
-        resource_with((TOPIC, topic), action, entries.map(|(name, value)| (name, Some(value))))
+        let parameters = entries.map(|(name, value)| (name, Some(value)));
+        resource_with((TOPIC, topic), action, parameters)
     });
     let size = if action == "start" { many::STARTS_MAX } else { TOPICS_MAX };
-    many::send(cluster, resources.collect(), size, false).await.into_values().collect()
+    let validate_only = false;
+    many::send(cluster, resources.collect(), size, validate_only).await.into_values().collect()
+}
+
+/// Whether the destination has transaction coordinators, and each has at least this epoch.
+fn destination_has_epoch(sides: &Sides, epoch: i32) -> bool {
+    sides.destination.coordinator_epochs.iter().min().is_some_and(|lowest| *lowest >= epoch)
 }
 
 impl Order {
@@ -148,20 +162,21 @@ impl Switcher<'_> {
     ) -> Result<Arrived, ClientError> {
         let [source_id, destination_id] = sides.ids(order.serial);
         store(self.destination, &destination_id.peer, &order.switch_at(Stage::Awaiting)).await?;
+        // An earlier attempt may have brought the source to `Leaving` already.
         if sides.of_source() != Some(&order.switch_at(Stage::Leaving)) {
             self.prepare(sides, order).await?;
             (self.tell)("the destination is ready; the source lets its open transactions end");
             store(self.source, &source_id.peer, &order.switch_at(Stage::Leaving)).await?;
         }
         set_registry(self.source, &order.terms, &source_id, Stage::Leaving).await?;
-        let producers = self.export(sides, &source_id).await?;
+        let producers = self.fetch_producers(sides, &source_id).await?;
 
         self.fenced_at.get_or_insert_with(Instant::now);
         let topics = order.topics.iter().map(|topic| (topic, Vec::new()));
         change_topics(self.source, "fence", &source_id, topics).await?;
 
         // Up to the fence the source could get new topics and partitions, so read it again.
-        let coordinators = sides.source.coordinator_epochs.len();
+        let earlier_coordinator_count = sides.source.coordinator_epochs.len();
         retry(async || {
             sides.source = ask_all(self.source, &SideQuestion).await.joined.side;
             if sides.fenced(order.serial) != order.topics {
@@ -177,13 +192,19 @@ impl Switcher<'_> {
                 "The source has the new topic '{topic}', which is not mirrored."
             )));
         }
-        if coordinators != sides.source.coordinator_epochs.len() {
+        // The producers were fetched from the coordinators that existed then. Their number changes
+        // when the first transaction creates the topic of the transaction state.
+        if earlier_coordinator_count != sides.source.coordinator_epochs.len() {
             return Err(refusal("The source has just got its first transaction."));
         }
 
-        self.raise_coordinators(sides, order, 0).await?;
+        let least_lead = 0;
+        self.raise_coordinators(sides, order, least_lead).await?;
         let ends = self.await_records(sides, order).await?;
-        sync(self.destination, &order.link, true).await?;
+        let is_last_round = true;
+        sync(self.destination, &order.link, is_last_round).await?;
+
+        // This is the decision. After it the switch can only be finished.
         store(self.destination, &destination_id.peer, &order.switch_at(Stage::Opening)).await?;
         (self.tell)("the source is fenced, and its last records and offsets have arrived");
         Ok(Arrived { ends, producers })
@@ -195,10 +216,11 @@ impl Switcher<'_> {
         self.raise_coordinators(sides, order, EPOCH_JUMP / 2).await?;
         retry(async || {
             let response = ask_all(self.destination, &EndsQuestion(destination_id.clone())).await;
+            // Comparing the destination with itself checks only that each mirror reports an end.
             let ready = sides.equal_ends(&order.topics, &response.joined, &response.joined);
-            ready.map_err(|place| {
-                let why = why_not_ready(&place, &[&response]);
-                not_yet(&format!("The mirror of {place} is not ready."), why)
+            ready.map_err(|partition| {
+                let why = why_not_ready(&partition, &[&response]);
+                not_yet(&format!("The mirror of {partition} is not ready."), why)
             })
         })
         .await?;
@@ -210,7 +232,8 @@ impl Switcher<'_> {
     }
 
     /// Makes sure that the epochs of the destination's transaction coordinators are at least `lead`
-    /// above the highest at the source. Does nothing unless clients move and the source has
+    /// above the highest at the source, because a partition ignores a coordinator whose epoch is
+    /// lower than one that it has seen. Does nothing unless clients move and the source has
     /// transaction coordinators.
     async fn raise_coordinators(
         &mut self,
@@ -224,28 +247,24 @@ impl Switcher<'_> {
         let Some(&source_epoch) = sides.source.coordinator_epochs.iter().max() else {
             return Ok(());
         };
-        let is_ahead = |sides: &Sides| {
-            sides.destination.coordinator_epochs.iter().min()
-                >= Some(&source_epoch.saturating_add(lead))
-        };
-        if is_ahead(sides) {
+        let needed_epoch = source_epoch.saturating_add(lead);
+        if destination_has_epoch(sides, needed_epoch) {
             return Ok(());
         }
 
         retry(async || {
+            // Raise the epochs by a whole jump, which leaves room for more elections at the source.
             let epoch_min =
                 [("epoch.min", Some(source_epoch.saturating_add(EPOCH_JUMP).to_string()))];
             if sides.destination.coordinator_epochs.is_empty() {
                 // Looking for a coordinator creates the topic of the transaction state.
                 self.destination.coordinator(CoordinatorKind::Transaction, SWITCH).await?;
             }
-            send(
-                self.destination,
-                resource_with((mirror_resource::SWITCH, ""), "coordinators", epoch_min),
-            )
-            .await?;
+            let raise = resource_with((mirror_resource::SWITCH, ""), "coordinators", epoch_min);
+            send(self.destination, raise).await?;
+
             sides.destination = questions::side(self.destination).await?;
-            if !is_ahead(sides) {
+            if !destination_has_epoch(sides, needed_epoch) {
                 return Err(refusal("The destination has no transaction coordinators."));
             }
             Ok(())
@@ -254,7 +273,11 @@ impl Switcher<'_> {
     }
 
     /// Fetches the transactional producers from the source's coordinators.
-    async fn export(&mut self, sides: &Sides, id: &SwitchId) -> Result<Vec<Producer>, ClientError> {
+    async fn fetch_producers(
+        &mut self,
+        sides: &Sides,
+        id: &SwitchId,
+    ) -> Result<Vec<Producer>, ClientError> {
         ask_coordinators(
             self.source,
             &ExportQuestion(id.clone()),
@@ -274,10 +297,12 @@ impl Switcher<'_> {
             let at_source = ask_all(self.source, &source_question);
             let at_destination = ask_all(self.destination, &destination_question);
             let (source, destination) = tokio::join!(biased; at_source, at_destination);
-            sides.equal_ends(&order.topics, &source.joined, &destination.joined).map_err(|place| {
-                let why = why_not_ready(&place, &[&source, &destination]);
-                not_yet(&format!("The last records of {place} have not arrived."), why)
-            })
+            sides.equal_ends(&order.topics, &source.joined, &destination.joined).map_err(
+                |partition| {
+                    let why = why_not_ready(&partition, &[&source, &destination]);
+                    not_yet(&format!("The last records of {partition} have not arrived."), why)
+                },
+            )
         })
         .await
     }
@@ -295,6 +320,7 @@ impl Switcher<'_> {
         arrived: Option<Arrived>,
     ) -> Result<(), ClientError> {
         let [source_id, destination_id] = sides.ids(order.serial);
+        // A resumed switch takes its topics from the source's fences, and that view may be stale.
         if stage == Stage::Opening && super::checksum_of(&order.topics) != order.terms.topics {
             return Err(refusal("The source does not show all fenced topics."));
         }
@@ -303,16 +329,19 @@ impl Switcher<'_> {
             Some(arrived) => arrived,
             None => Arrived {
                 ends: self.await_records(sides, order).await?,
+                // From `Serving` on, the destination has the producers already.
                 producers: if stage == Stage::Opening {
-                    self.export(sides, &source_id).await?
+                    self.fetch_producers(sides, &source_id).await?
                 } else {
                     Vec::new()
                 },
             },
         };
 
+        // Open each topic at the end offsets that both clusters have agreed on.
         let ends = ends.iter().map(|(topic, offsets)| {
-            (topic, offsets.iter().map(|end| ("end", end.to_string())).collect())
+            let parameters = offsets.iter().map(|end| ("end", end.to_string()));
+            (topic, parameters.collect())
         });
         change_topics(self.destination, "open", &destination_id, ends).await?;
         if order.terms.moves_clients {
@@ -331,14 +360,23 @@ impl Switcher<'_> {
         (self.tell)("the destination takes writes");
         set_registry(self.destination, &order.terms, &destination_id, Stage::Serving).await?;
 
-        // Reverse the mirrors. The source may truncate what it has past the common end, because
-        // none of that was acknowledged to a producer.
+        self.reverse_mirrors(order, &source_id).await
+    }
+
+    /// Makes the source mirror the destination, which replaces the fences of the switch `source_id`.
+    async fn reverse_mirrors(
+        &mut self,
+        order: &Order,
+        source_id: &SwitchId,
+    ) -> Result<(), ClientError> {
+        // The source may truncate what it has past the common end, because none of that was
+        // acknowledged to a producer.
         let entries = vec![("link", order.reverse_link.clone()), (TRUNCATE, true.to_string())];
         let topics = order.topics.iter().map(|topic| (topic, entries.clone()));
-        change_topics(self.source, "start", &source_id, topics).await?;
+        change_topics(self.source, "start", source_id, topics).await?;
         retry(async || {
             let source = questions::side(self.source).await?;
-            if source.topics.values().any(|topic| topic.fence.as_ref() == Some(&source_id)) {
+            if source.topics.values().any(|topic| topic.fence.as_ref() == Some(source_id)) {
                 return Err(refusal("The source does not show its mirrors."));
             }
             Ok(())
@@ -346,10 +384,12 @@ impl Switcher<'_> {
         .await?;
         (self.tell)("the source mirrors the destination");
 
-        // From this round on, a permission that is revoked at the destination goes at the source too.
-        if let Err(error) =
-            retry(async || sync(self.source, &order.reverse_link, false).await).await
-        {
+        // Run the first sync of the reversed link at once. From then on, a permission that is
+        // revoked at the destination is revoked at the source too.
+        let is_last_round = false;
+        let synced =
+            retry(async || sync(self.source, &order.reverse_link, is_last_round).await).await;
+        if let Err(error) = synced {
             (self.tell)(&format!("warning: the sync of the reversed link fails: {error}"));
         }
         Ok(())
@@ -363,12 +403,13 @@ impl Switcher<'_> {
             let open = BTreeSet::from_iter(
                 response.joined.open.iter().map(|(topic, number)| (topic, *number)),
             );
-            let closed = sides.partitions(&order.topics).find(|place| !open.contains(place));
+            let closed =
+                sides.partitions(&order.topics).find(|partition| !open.contains(partition));
             let Some((topic, number)) = closed else { return Ok(()) };
 
-            let place = TopicPartition::new(topic.clone(), number);
-            let why = why_not_ready(&place, &[&response]);
-            Err(not_yet(&format!("No leader of {place} takes writes."), why))
+            let partition = TopicPartition::new(topic.clone(), number);
+            let why = why_not_ready(&partition, &[&response]);
+            Err(not_yet(&format!("No leader of {partition} takes writes."), why))
         })
         .await
     }

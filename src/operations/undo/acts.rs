@@ -1,5 +1,10 @@
 //! Merges the brokers' answers into one list of acts, the destructive changes that `vltava undo`
 //! shows. Pure.
+//!
+//! For `undo.window.ms` after an act, called the window, brokers keep what it has deleted. Each
+//! replica puts its deleted records into a folder ([`Held`]), which is called a copy here, with a
+//! note on what they are and why they were deleted. A *limit* is a setting that deletes records: a
+//! retention or cleanup policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -69,6 +74,9 @@ pub(super) struct Lost {
     pub(super) moves_to: Option<String>,
 }
 
+/// The kept folders of one act by topic name, each with the broker that has it.
+type FoldersByTopic<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a Held)>>;
+
 /// The earlier restorations, indexed by topic id.
 #[derive(Default)]
 struct Restorations<'a> {
@@ -89,9 +97,16 @@ pub(super) fn rank(held: &Held) -> impl Ord + use<> {
         Cause::Topic(_) => {
             (is_whole, held.epoch, note.end, note.start - held.given_up, -held.given_up)
         }
+        // For records from the start of a log: an empty copy is worst. Otherwise prefer a copy that
+        // reaches the end of what the act took, and then the one that starts earliest.
         _ if note.start >= note.end => (false, None, -note.start, note.end, 0),
         _ => (is_whole, Some(held.taken_to.is_none().into()), -note.start, note.end, 0),
     }
+}
+
+/// The offsets that an act has taken from one replica, including those that are no longer kept.
+fn taken_offsets(held: &Held) -> Range<Offset> {
+    held.note.start - held.given_up..held.taken_to.unwrap_or(held.note.end)
 }
 
 impl Lost {
@@ -107,17 +122,16 @@ impl Lost {
     pub(super) fn lacking(&self, partition: PartitionId) -> Vec<Range<Offset>> {
         let copies = self.copies.get(&partition).map_or(&[][..], Vec::as_slice);
         let Some((_, best)) = copies.first() else { return Vec::new() };
-        let start = |held: &Held| held.note.start - held.given_up;
-        let end = |held: &Held| held.taken_to.unwrap_or(held.note.end);
-        let mut taken = start(best)..end(best);
+        let mut taken = taken_offsets(best);
 
         // For records from the start of a log, the best copy may be that of a replica that joined
         // later, or lags. The other copies then show how much was really taken.
         if self.since.is_some() {
             for (_, other) in copies {
-                taken.start = taken.start.min(start(other));
+                let taken_from_other = taken_offsets(other);
+                taken.start = taken.start.min(taken_from_other.start);
                 if !best.is_complete {
-                    taken.end = taken.end.max(end(other));
+                    taken.end = taken.end.max(taken_from_other.end);
                 }
             }
         }
@@ -166,7 +180,10 @@ impl Lost {
     }
 }
 
-/// Builds an entry. `identity` is any text that tells the act from all others, and yields its id.
+/// Builds the entry that lists an act. Whether the act is undone, or cannot be, follows from `kind`.
+///
+/// `identity` is any text that tells the act from all others, and yields its id. `who` is the
+/// principal, `subject` the topic or group, and `what` the description for people.
 fn new_entry(
     identity: &str,
     time: Millis,
@@ -226,6 +243,7 @@ impl Survey {
         let mut deleted = BTreeSet::new();
         for Entry { subject, remark, kind, .. } in entries.iter_mut().rev() {
             match kind {
+                // A topic that undo has restored, or has only moved aside, does not count as gone.
                 Kind::Topic(lost) if lost.restored.is_none() && lost.moves_to.is_none() => {
                     deleted.insert(subject.clone());
                 }
@@ -271,8 +289,11 @@ impl Survey {
 }
 
 impl Restorations<'_> {
-    /// Describes what `topic` has lost, from the folders that brokers have kept. `deleted` is the
-    /// time at which the whole topic was deleted, if it was.
+    /// Describes what `topic` has lost: the kept copies of each partition, the best first, and any
+    /// earlier restoration of these records.
+    ///
+    /// `held` has the folders of one act, each with its broker. `deleted` is the time at which the
+    /// whole topic was deleted, or `None` if it has only lost records from the start of its logs.
     fn lost(&self, topic: &Topic, held: Vec<(NodeId, &Held)>, deleted: Option<Millis>) -> Lost {
         let since = if deleted.is_none() {
             held.iter().map(|(_, held)| held.note.since).min()
@@ -287,6 +308,7 @@ impl Restorations<'_> {
             partition_copies.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held)));
         }
 
+        // A topic can lose records several times. `since` tells which loss a restoration was for.
         let restorations: Vec<_> = self
             .by_topic
             .get(&topic.id)
@@ -327,52 +349,52 @@ impl Restorations<'_> {
 }
 
 impl Survey {
-    /// Lists the acts that the controller has stored: deleted topics, changed limits and removed
-    /// ACLs. An act is listed while it is within the window, or while records of it are kept.
-    fn metadata_entries(&self, restorations: &Restorations<'_>) -> Vec<Entry> {
-        let (now, window_ms) = self.time_and_window();
-
-        // The kept folders, by deleted topic's id or by the key of the change, then by topic name.
-        let mut by_act = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+    /// Groups the kept folders by act, and then by topic name. The key of an act is the id of the
+    /// deleted topic, or the metadata key of the change of limits.
+    fn folders_by_act(&self) -> BTreeMap<String, FoldersByTopic<'_>> {
+        let mut by_act = BTreeMap::<_, FoldersByTopic<'_>>::new();
         for (broker, held) in self.held() {
             let act = match &held.note.cause {
                 Cause::Topic(whole) => whole.topic_id.to_string(),
                 Cause::Limits(key) => key.clone(),
                 _ => continue,
             };
-            by_act
-                .entry(act)
-                .or_default()
-                .entry(&held.note.topic)
-                .or_default()
-                .push((broker, held));
+            let by_topic = by_act.entry(act).or_default();
+            by_topic.entry(&held.note.topic).or_default().push((broker, held));
         }
+        by_act
+    }
+
+    /// Lists the acts that the controller has stored: deleted topics, changed limits and removed
+    /// ACLs. An act is listed while it is within the window, or while records of it are kept.
+    fn metadata_entries(&self, restorations: &Restorations<'_>) -> Vec<Entry> {
+        let (now, window_ms) = self.time_and_window();
+        let mut by_act = self.folders_by_act();
 
         let mut entries = Vec::new();
-        let mut acls = BTreeMap::new();
+        let mut acls_by_request = BTreeMap::new();
         for (key, act) in &self.newest().acts {
-            let stamp = (act.time, act.who.as_str());
             let is_recent = now.saturating_sub(act.time) <= window_ms;
             match &act.change {
                 Change::Topic(topic) => {
-                    let held = by_act.remove(&topic.id.to_string()).into_iter().flatten();
-                    let lost = restorations.lost(
-                        topic,
-                        held.flat_map(|(_, held)| held).collect(),
-                        Some(act.time),
-                    );
+                    let by_topic = by_act.remove(&topic.id.to_string()).unwrap_or_default();
+                    let folders = by_topic.into_values().flatten().collect();
+                    let lost = restorations.lost(topic, folders, Some(act.time));
                     if is_recent || !lost.copies.is_empty() {
                         entries.push(self.with_unreadable(restorations.deletion(key, act, lost)));
                     }
                 }
                 Change::Limits(limits) => {
-                    let topics = by_act.remove(key).into_iter().flatten();
-                    let lost = Vec::from_iter(topics.filter_map(|(name, held)| {
-                        Some(Lost {
+                    // A limit of the brokers can hit many topics. Those deleted since are skipped.
+                    let mut lost = Vec::new();
+                    for (name, folders) in by_act.remove(key).unwrap_or_default() {
+                        let Some(topic) = self.topic(name) else { continue };
+                        lost.push(Lost {
                             time: act.time,
-                            ..restorations.lost(self.topic(name)?, held, None)
-                        })
-                    }));
+                            ..restorations.lost(topic, folders, None)
+                        });
+                    }
+
                     if is_recent || !lost.is_empty() {
                         let what = format!("{}; {}", changed(limits), self.loss(limits, &lost));
                         let kind = Kind::Limits(limits.clone(), lost);
@@ -384,20 +406,22 @@ impl Survey {
                 Change::Acls(removed) if is_recent => {
                     // The acts of one request share their key up to the last colon, and make one entry.
                     let request = key.rsplit_once(':').map_or(key.as_str(), |(request, _)| request);
-                    let (_, request_acls) = acls.entry(request).or_insert((stamp, Vec::new()));
+                    let (_, request_acls) =
+                        acls_by_request.entry(request).or_insert((act, Vec::new()));
                     request_acls.extend(removed.iter().cloned());
                 }
                 Change::Acls(_) | Change::Restored(..) => {}
             }
         }
 
-        for (request, ((time, who), acls)) in acls {
-            let first = acls.first().map(|acl: &Acl| {
+        for (request, (first_act, acls)) in acls_by_request {
+            let example = acls.first().map(|acl: &Acl| {
                 format!(", such as one of {} for {}", acl.principal, acl.resource_name)
             });
             let what =
-                format!("{} removed{}", counted(acls.len(), "ACL"), first.unwrap_or_default());
-            entries.push(new_entry(request, time, who, "", what, Kind::Acls(acls)));
+                format!("{} removed{}", counted(acls.len(), "ACL"), example.unwrap_or_default());
+            let Act { time, who, .. } = first_act;
+            entries.push(new_entry(request, *time, who, "", what, Kind::Acls(acls)));
         }
         entries
     }
@@ -435,29 +459,32 @@ impl Survey {
         let mut notes = Vec::new();
         for (broker, held) in self.held() {
             if let Cause::Records(who) = &held.note.cause {
-                let subject = (held.note.topic.as_str(), who.as_str());
-                notes.push((subject, broker, held));
+                let topic_and_principal = (held.note.topic.as_str(), who.as_str());
+                notes.push((topic_and_principal, broker, held));
             }
         }
-        notes.sort_by_key(|(subject, _, held)| (*subject, held.note.since));
+        notes.sort_by_key(|(topic_and_principal, _, held)| (*topic_and_principal, held.note.since));
 
+        // Each act has its topic and principal, the time of its first note, and its folders.
         let mut acts: Vec<(_, Millis, Vec<(NodeId, &Held)>)> = Vec::new();
-        for (subject, broker, held) in notes {
-            if let Some((last_subject, first_time, copies)) = acts.last_mut()
-                && *last_subject == subject
+        for (topic_and_principal, broker, held) in notes {
+            if let Some((previous, first_time, copies)) = acts.last_mut()
+                && *previous == topic_and_principal
                 && held.note.since - *first_time <= TOGETHER_MS
                 && copies.iter().all(|(_, copy)| copy.note.partition != held.note.partition)
             {
                 copies.push((broker, held));
             } else {
-                acts.push((subject, held.note.since, vec![(broker, held)]));
+                acts.push((topic_and_principal, held.note.since, vec![(broker, held)]));
             }
         }
 
         let mut entries = Vec::new();
         for ((name, who), since, copies) in acts {
+            // The topic may have been deleted since.
             let Some(topic) = self.topic(name) else { continue };
             let lost = restorations.lost(topic, copies, None);
+            // Count both the records that are kept and those that brokers have given up.
             let records = counted(lost.records() + lost.given_up(), "record");
             let what = format!("topic {name}: {records} deleted{}", not_kept(lost.given_up()));
             let identity = format!("{name} {since} {who}");

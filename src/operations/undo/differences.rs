@@ -1,4 +1,9 @@
 //! Compares what an act has taken from a topic with what is left. Pure.
+//!
+//! An act is a destructive change that `vltava undo` can take back within a window of time. For that
+//! window each replica keeps a *copy* of the records that the act has deleted, with a *note* that
+//! describes them. Coordinators write notes too, with lost offsets and outcomes of transactions.
+//! `Lost::since` is `None` if a whole topic was deleted, and not just the start of its logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,32 +14,35 @@ use vltava_protocol::types::{Millis, PartitionId, TopicPartition};
 use vltava_protocol::undo::{Cause, How, Position, Unnoted};
 
 impl Survey {
-    /// Returns a line for each thing that would be missing if the records returned in a topic `name`.
+    /// Returns a line for each thing that would be missing if the records in `lost` were restored
+    /// into a topic called `name`.
     pub(super) fn differences(&self, lost: &Lost, name: &str) -> Vec<String> {
         let mut lines = Vec::new();
         let is_deleted = lost.since.is_none();
         for partition in (0..).take(lost.topic.partitions) {
-            let place = TopicPartition::new(name, partition);
+            let new_partition = TopicPartition::new(name, partition);
             let Some((_, best)) = lost.copies.get(&partition).and_then(|copies| copies.first())
             else {
+                // If only the start of the logs was deleted, this partition may have lost nothing.
                 if is_deleted {
-                    lines.push(format!("{place} will be empty: no broker has a copy"));
+                    lines.push(format!("{new_partition} will be empty: no broker has a copy"));
                 }
                 continue;
             };
             if is_deleted && !best.is_complete {
                 lines.push(format!(
-                    "{place} may lack its last records: no copy is known to be complete"
+                    "{new_partition} may lack its last records: no copy is known to be complete"
                 ));
             }
             for Range { start: first, end } in lost.lacking(partition) {
                 let last = end - 1;
                 lines.push(format!(
-                    "{place} will lack the offsets {first} to {last}: they are no longer kept"
+                    "{new_partition} will lack the offsets {first} to {last}: they are no longer kept"
                 ));
             }
         }
 
+        // `gaps` names the brokers and disks that could not be asked.
         lines.extend(
             self.gaps.iter().map(|gap| format!("{gap}: it may have records, or offsets of groups")),
         );
@@ -69,21 +77,23 @@ impl Survey {
     }
 
     /// Returns a line for each way in which partitions may have lost records from the start of
-    /// their logs without any note saying so.
+    /// their logs without any note saying so. `name` is the topic that is to get the records.
     fn unnoted_differences(&self, lost: &Lost, name: &str) -> Vec<String> {
         let topic = &lost.topic.name;
-        let copies = |partition: &PartitionId| {
-            lost.copies.get(partition).into_iter().flatten().map(|(_, held)| held)
-        };
-        let mut notes = lost.copies.keys().flat_map(copies).map(|held| &held.note);
+        let mut notes = lost.copies.values().flatten().map(|(_, held)| &held.note);
+        let is_by_changed_limit = notes.any(|note| matches!(note.cause, Cause::Limits(_)));
 
-        // Each replica notes a changed limit, but only the leader notes a DeleteRecords request.
-        let unknown = if notes.any(|note| matches!(note.cause, Cause::Limits(_))) {
+        let unknown = if is_by_changed_limit {
+            // Each replica notes a changed limit, so one replica with its note is enough. So is a
+            // copy that accounts for all offsets from 0, since nothing can have come before it.
             let mut partitions = self.unknown_to_all(topic, lost.time);
-            partitions
-                .retain(|partition| copies(partition).all(|held| held.note.start > held.given_up));
+            partitions.retain(|partition| {
+                let mut copies = lost.copies.get(partition).into_iter().flatten();
+                copies.all(|(_, held)| held.note.start > held.given_up)
+            });
             partitions
         } else {
+            // Only the leader notes a DeleteRecords request, and any replica may have been that.
             self.unnoted(lost.time)
                 .filter(|replica| replica.topic == *topic)
                 .map(|replica| replica.partition)
@@ -94,6 +104,8 @@ impl Survey {
             format!("{name}-{partition} may lack records: a replica of {topic}-{partition} is new or missing, or lacks its note")
         }));
 
+        // A partition without a copy may have had its records on a broker that keeps them no longer,
+        // or has never kept any.
         if lost.copies.len() < lost.topic.partitions {
             let past_window = self
                 .brokers
@@ -139,46 +151,48 @@ impl Survey {
     /// offsets of groups, and outcomes of transactions.
     fn coordinator_differences(&self, lost: &Lost) -> Vec<String> {
         let mut lines = Vec::new();
-        for (id, holdings) in &self.brokers {
+        for (broker, holdings) in &self.brokers {
+            // The broker has lost its notes from before `notes_from`.
             if holdings.notes_from > Some(lost.time) {
-                lines
-                    .push(format!("groups may lack their offsets: broker {id} could not keep all"));
+                lines.push(format!(
+                    "groups may lack their offsets: broker {broker} could not keep all"
+                ));
             }
         }
-        for id in &self.others {
-            lines.push(format!("groups may lack their offsets: broker {id} runs Kafka or an earlier release, and keeps none"));
+        for broker in &self.others {
+            lines.push(format!("groups may lack their offsets: broker {broker} runs Kafka or an earlier release, and keeps none"));
         }
-        for (id, outcome) in self.transactions(lost) {
+        for (producer_id, outcome) in self.transactions(lost) {
             if outcome.is_none() {
-                lines.push(format!("the last transaction of producer {id} will be aborted, and no coordinator knows whether it was committed"));
+                lines.push(format!("the last transaction of producer {producer_id} will be aborted, and no coordinator knows whether it was committed"));
             }
         }
 
-        for (id, held) in self.held().filter(|(_, held)| held.note.since >= lost.time) {
+        // A group that is noted without any position stands for a note that could not be read.
+        for (broker, held) in self.held().filter(|(_, held)| held.note.since >= lost.time) {
             let Cause::Offsets(groups) = &held.note.cause else { continue };
-            lines.extend(groups.iter().filter(|offsets| offsets.positions.is_empty()).map(
-                |offsets| {
-                    format!(
-                        "group {} may lack its offsets: broker {id} cannot read all that is kept",
-                        offsets.group
-                    )
-                },
-            ));
+            lines
+                .extend(groups.iter().filter(|offsets| offsets.positions.is_empty()).map(|offsets| {
+                format!(
+                    "group {} may lack its offsets: broker {broker} cannot read all that is kept",
+                    offsets.group
+                )
+            }));
         }
         lines
     }
 
-    /// The producers whose transactions are open in a deleted topic, each with whether it was committed, if that is
-    /// known.
+    /// Maps the id of each producer that had an open transaction in a deleted topic to whether its
+    /// coordinator has committed that transaction. The value is `None` if no coordinator has noted it.
     pub(super) fn transactions(&self, lost: &Lost) -> BTreeMap<i64, Option<bool>> {
-        let mut open = BTreeSet::<i64>::new();
+        let mut open_producers = BTreeSet::<i64>::new();
         for (_, best) in lost.copies.values().filter_map(|copies| copies.first()) {
             if let Cause::Topic(whole) = &best.note.cause {
-                open.extend(&whole.open);
+                open_producers.extend(&whole.open);
             }
         }
 
-        let noted: Vec<_> = self
+        let noted_outcomes: Vec<_> = self
             .brokers
             .values()
             .flat_map(|holdings| &holdings.outcomes)
@@ -186,19 +200,20 @@ impl Survey {
             .collect();
 
         let mut outcomes = BTreeMap::new();
-        for id in open {
+        for producer_id in open_producers {
             // The earliest note counts, because a later coordinator may have mistaken the
             // producer's next transaction for this one.
-            let first = noted
+            let first = noted_outcomes
                 .iter()
-                .filter(|(_, outcome)| outcome.producer_id == id)
+                .filter(|(_, outcome)| outcome.producer_id == producer_id)
                 .min_by_key(|(time, _)| time);
-            outcomes.insert(id, first.map(|(_, outcome)| outcome.is_committed));
+            outcomes.insert(producer_id, first.map(|(_, outcome)| outcome.is_committed));
         }
         outcomes
     }
 
-    /// Returns the offsets that each group has lost with a deleted topic, with `name` as their topic.
+    /// Returns the committed offsets that each consumer group has lost with a deleted topic. Their
+    /// topic is changed to `name`, under which the records return.
     pub(super) fn positions(&self, lost: &Lost, name: &str) -> BTreeMap<String, Vec<Position>> {
         let mut notes = Vec::from_iter(self.held().map(|(_, held)| &held.note));
         notes.sort_by_key(|note| note.since);
@@ -215,6 +230,8 @@ impl Survey {
 
         let mut latest = BTreeMap::new();
         for (group, position) in positions {
+            // An offset that was committed without a topic id is matched by name alone, unless undo
+            // has given that name to another topic.
             let has_id = !position.topic_id.is_zero();
             let is_of_lost_topic = position.topic == lost.topic.name
                 && (position.topic_id == lost.topic.id || (!has_id && lost.moves_to.is_none()));

@@ -43,7 +43,7 @@ use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
 use vltava_protocol::text::counted;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, Offset};
-use vltava_protocol::undo::{Act, Change, Held, Holdings, Obstacle, Source, Topic};
+use vltava_protocol::undo::{Change, Held, Holdings, Obstacle, Source, Topic};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_runtime::pause::Pause;
@@ -116,11 +116,12 @@ impl Survey {
         lines
     }
 
-    /// Asks each broker once. Fails if the user lacks the permission, or if no broker that supports
-    /// undo answers.
+    /// Asks each broker once what it has kept for undo, and for traces of the topic `traced`. Fails
+    /// if the user lacks the permission, or if no broker that supports undo answers.
     async fn ask(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
         let mut brokers = cluster.registered().await?.brokers;
         brokers.sort_by_key(|broker| (broker.is_fenced, broker.broker_id));
+        // The question travels in a tagged field of a DescribeLogDirs request for no topics.
         let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
         request.unknown_tags.push(tag::UNDO, traced.unwrap_or_default().as_bytes());
         let registered = brokers.iter().map(|broker| broker.broker_id).collect();
@@ -128,10 +129,11 @@ impl Survey {
             brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id),
         );
 
-        // Only a broker that is alive gets the time to read all its folders.
-        let nothing = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let alive = cluster.ask_each(&serving, &nothing, ALIVE_WITHIN).await.into_iter();
-        let alive = Vec::from_iter(alive.filter(|(_, answer)| answer.is_ok()).map(|(id, _)| id));
+        // Reading all its folders can take a broker long, so first find out with a cheap request and
+        // a short time limit which brokers are alive.
+        let ping = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let pinged = cluster.ask_each(&serving, &ping, ALIVE_WITHIN).await.into_iter();
+        let alive = Vec::from_iter(pinged.filter(|(_, answer)| answer.is_ok()).map(|(id, _)| id));
 
         let mut survey = Self { registered, ..Self::default() };
         let mut answers =
@@ -184,7 +186,8 @@ impl Survey {
         (self.newest().now, self.newest().window_ms)
     }
 
-    /// Returns the caveats that are printed with the list of acts.
+    /// Returns the caveats that are printed with the list of acts: what could not be asked or read,
+    /// which purges are unfinished, and which kinds of topic undo does not cover.
     pub fn notes(&self) -> Vec<String> {
         let newest = self.newest();
         let mut notes = self.gaps.clone();
@@ -199,11 +202,11 @@ impl Survey {
             ));
         }
 
-        let unsupported = newest
-            .topics
-            .iter()
-            .filter_map(|topic| Some((&topic.name, topic.obstacle.as_ref()?)))
-            .find(|(_, kind)| **kind != Obstacle::Internal);
+        // One example is enough. Internal topics are not covered either, but need no mention.
+        let unsupported = newest.topics.iter().find_map(|topic| match &topic.obstacle {
+            None | Some(Obstacle::Internal) => None,
+            Some(kind) => Some((&topic.name, kind)),
+        });
         if let Some((name, kind)) = unsupported {
             notes.push(format!("nothing is kept of tiered, diskless and mirrored topics: {name}, for one, is {kind}"));
         }
@@ -212,11 +215,7 @@ impl Survey {
 
     /// Returns the list of acts, with its caveats, as JSON.
     pub fn to_json(&self) -> Value {
-        let act = |Entry { id, time, who, what, remark, kind, .. }| {
-            let has_records = !matches!(kind, acts::Kind::Acls(_) | acts::Kind::Offsets(_));
-            json!({"id": id, "time": time, "who": who, "what": what, "remark": remark, "hasRecords": has_records})
-        };
-        let acts = Vec::from_iter(self.entries().into_iter().map(act));
+        let acts = Vec::from_iter(self.entries().into_iter().map(entry_json));
         json!({"windowMs": self.newest().window_ms, "acts": acts, "notes": self.notes()})
     }
 
@@ -240,10 +239,10 @@ impl Survey {
 
     /// Whether any broker knows of an existing or deleted topic with this name.
     pub fn knows(&self, topic: &str) -> bool {
-        let is_deletion =
-            |act: &Act| matches!(&act.change, Change::Topic(deleted) if deleted.name == topic);
+        let mut acts = self.newest().acts.values();
         self.topic(topic).is_some()
-            || self.newest().acts.values().any(is_deletion)
+            || acts
+                .any(|act| matches!(&act.change, Change::Topic(deleted) if deleted.name == topic))
             || !self.traces().is_empty()
     }
 
@@ -268,6 +267,12 @@ impl Survey {
     fn topic(&self, name: &str) -> Option<&Topic> {
         self.brokers.values().flat_map(|holdings| &holdings.topics).find(|topic| topic.name == name)
     }
+}
+
+fn entry_json(entry: Entry) -> Value {
+    let Entry { id, time, who, what, remark, kind, .. } = entry;
+    let has_records = !matches!(kind, acts::Kind::Acls(_) | acts::Kind::Offsets(_));
+    json!({"id": id, "time": time, "who": who, "what": what, "remark": remark, "hasRecords": has_records})
 }
 
 fn refusal(text: impl Into<String>) -> ClientError {

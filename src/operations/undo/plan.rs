@@ -1,4 +1,9 @@
 //! Plans the undoing of one act, carries the plan out, and checks the result.
+//!
+//! An *act* is a destructive change that `vltava undo` can take back: the deletion of a topic, of
+//! records, of ACLs or of a group's offsets, or a change of *limits* (retention or cleanup policy).
+//! A [`Survey`] tells what the brokers have kept of it. A plan has *lines*, which describe its steps,
+//! and *doubts*, which are warnings that the user must accept before it runs.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +26,12 @@ use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsReso
 /// The most rounds of planning and restoring. A run brings a topic back, then the topic that had
 /// taken its name, and then finds nothing left. The rest is for a second command that runs at once.
 const ROUNDS_MAX: usize = 5;
+
+/// Kafka's `ConfigSource` for a value of a topic, of one broker, and of all brokers. A source with
+/// a lower number overrides one with a higher number.
+const TOPIC_CONFIG: i8 = 1;
+const BROKER_CONFIG: i8 = 2;
+const DEFAULT_BROKER_CONFIG: i8 = 3;
 
 /// The names that a person has chosen.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +71,8 @@ impl Plan {
         Box::pin(Self::make(cluster, survey, entry, names))
     }
 
-    /// Does the work of the public constructor, which only puts this future into a box.
+    /// Plans the steps that undo the act `entry`, according to its kind. Fails if the user has chosen
+    /// a name for the restored records, but the act has not hit the records of exactly one topic.
     async fn make(
         cluster: &mut Cluster,
         survey: &Survey,
@@ -68,12 +80,12 @@ impl Plan {
         names: &Names,
     ) -> Result<Self, ClientError> {
         let mut plan = Self { id: entry.id.clone(), names: names.clone(), ..Self::default() };
-        let name = names.records.as_deref();
-        match (&entry.kind, name) {
+        let chosen_name = names.records.as_deref();
+        match (&entry.kind, chosen_name) {
             (Kind::Topic(lost) | Kind::Records(lost), _) => {
                 plan.restore(cluster, survey, lost, names).await?
             }
-            (Kind::Limits(limits, lost), _) if lost.len() == 1 || name.is_none() => {
+            (Kind::Limits(limits, lost), _) if lost.len() == 1 || chosen_name.is_none() => {
                 plan.plan_settings(cluster, limits).await?;
                 for lost in lost {
                     // The setting can be taken back even if the records cannot return.
@@ -93,6 +105,7 @@ impl Plan {
                     plan.lines.push(format!("Create {} again.", counted(plan.acls.len(), "ACL")));
                 }
             }
+            // The offsets have been given back once, so nothing is left to do.
             (Kind::Offsets(_), None) if entry.is_undone => {}
             (Kind::Offsets(lost), None) => plan.plan_offsets(cluster, lost).await?,
             _ => {
@@ -102,7 +115,8 @@ impl Plan {
             }
         }
 
-        // No records were found for this change of limits, but some may exist out of sight.
+        // No records were found for this change of limits, but some may be on a broker that could not
+        // be asked, or in a partition whose replicas have not recorded what they deleted.
         if let Kind::Limits(limits, _) = &entry.kind
             && plan.topics.is_empty()
         {
@@ -118,6 +132,7 @@ impl Plan {
             }
         }
 
+        // Several topics can raise the same doubt. Keep its first occurrence.
         let mut distinct = BTreeSet::new();
         plan.doubts.retain(|doubt| distinct.insert(doubt.clone()));
         Ok(plan)
@@ -136,17 +151,18 @@ impl Plan {
     ) -> Result<(), ClientError> {
         let Limits { resource_type, resource, values } = limits;
         let keys = Vec::from_iter(values.keys().map(String::as_str));
-        // Kafka's `ConfigSource` for a value of the topic, of all brokers, and of one broker.
-        let config_source = match (*resource_type, resource.is_empty()) {
-            (settings::TOPIC, _) => 1,
-            (_, true) => 3,
-            (_, false) => 2,
+        // Only a value at the level at which the limit was changed counts, not an inherited one.
+        let config_source = match *resource_type {
+            settings::TOPIC => TOPIC_CONFIG,
+            _ if resource.is_empty() => DEFAULT_BROKER_CONFIG,
+            _ => BROKER_CONFIG,
         };
 
         let described =
             settings::describe(cluster, *resource_type, resource, Scope::Keys(&keys)).await?;
 
         let mut reverted = Vec::new();
+        // `before` and `after` are the values around the act, and `None` means not set.
         for (key, (before, after)) in values {
             let present = described
                 .iter()
@@ -177,29 +193,34 @@ impl Plan {
         let group = &lost.group;
         let mut to_commit = Vec::new();
         let present = offsets::committed(cluster, group, None).await?;
-        let places = Vec::from_iter(lost.positions.iter().map(topic_partition));
-        let metadata = topics::refresh(cluster, &places).await?;
+        let partitions = Vec::from_iter(lost.positions.iter().map(topic_partition));
+        let metadata = topics::refresh(cluster, &partitions).await?;
 
-        for (position, place) in lost.positions.iter().zip(&places) {
-            let topic = metadata
-                .iter()
-                .find(|topic| topic.name.as_ref() == Some(&place.topic) && topic.error_code == 0);
+        for (position, partition) in lost.positions.iter().zip(&partitions) {
+            let topic = metadata.iter().find(|topic| {
+                topic.name.as_ref() == Some(&partition.topic) && topic.error_code == 0
+            });
+            // A topic with the same name but another id was deleted and created again.
             let is_deleted = topic.is_none_or(|topic| {
                 !position.topic_id.is_zero() && topic.topic_id != position.topic_id
             });
-            let current = present.get(place).map(|committed| committed.offset);
+
+            let current = present.get(partition).map(|committed| committed.offset);
             if is_deleted {
-                self.doubts
-                    .push(format!("the offset for {place} does not return: its topic was deleted"));
+                self.doubts.push(format!(
+                    "the offset for {partition} does not return: its topic was deleted"
+                ));
             } else if current != Some(position.offset) {
                 let from = current.map_or_else(|| "none".to_owned(), |offset| offset.to_string());
                 self.lines.push(format!(
-                    "Move group {group} in {place} from {from} to {}.",
+                    "Move group {group} in {partition} from {from} to {}.",
                     position.offset
                 ));
+                // `after` is the offset that the act itself has left, if any.
                 let has_moved = current.is_some() && current != position.after;
                 if has_moved {
-                    self.doubts.push(format!("the group has committed {from} for {place} since"));
+                    self.doubts
+                        .push(format!("the group has committed {from} for {partition} since"));
                 }
                 to_commit.push(position.clone());
             }
@@ -226,7 +247,8 @@ impl Plan {
     }
 
     /// Restores the settings, the ACLs and the offsets, and then the records. Plans again after each
-    /// round of restored topics, until nothing is left to create.
+    /// round of restored topics, until nothing is left to create. Returns the descriptions of the
+    /// steps that these later plans have added.
     async fn carry_out(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         if let Some(change) = &self.settings {
             let mut request = settings::alter_request(vec![change.clone()]);
@@ -241,6 +263,7 @@ impl Plan {
         }
 
         if let Some((group, positions)) = &self.offsets {
+            // A coordinator refuses a commit from outside a group that has members.
             commit(cluster, group, positions, self.signature()).await.map_err(
                 |error| match error.code() {
                     Some(ErrorCode::UnknownMemberId) => {
@@ -251,6 +274,11 @@ impl Plan {
             )?;
         }
 
+        self.restore_topics(cluster).await
+    }
+
+    /// Restores the plan's topics in rounds, and returns the steps that were not in the plan.
+    async fn restore_topics(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         // Until it was set back, a limit may have deleted more records than this plan knows of.
         let mut newer_plan =
             if self.settings.is_some() { self.replan(cluster).await? } else { None };
@@ -264,13 +292,18 @@ impl Plan {
                     executed => executed?,
                 }
             }
+            // A plan that has no topic to create only checks the result, and so is the last.
             if plan.topics.iter().all(|topic| topic.request.is_none()) {
                 return Ok(extra_steps);
             }
 
-            let is_new =
-                |line: &&String| !self.lines.contains(line) && !extra_steps.contains(*line);
-            extra_steps.extend(Vec::from_iter(plan.lines.iter().filter(is_new).cloned()));
+            let new_steps: Vec<_> = plan
+                .lines
+                .iter()
+                .filter(|line| !self.lines.contains(line) && !extra_steps.contains(*line))
+                .cloned()
+                .collect();
+            extra_steps.extend(new_steps);
             newer_plan = self.replan(cluster).await?;
             if newer_plan.is_none() {
                 return Err(refusal("the act has left the list, so its undo is not proved"));
@@ -301,6 +334,7 @@ impl Plan {
 
 /// Returns a warning if the earlier value of the limit `key` is lower than the present one, so that
 /// setting it back deletes records. `config_source` is the level at which the limit was changed.
+/// Returns `None` also if the values cannot be read or compared.
 async fn deletes_more(
     cluster: &mut Cluster,
     limits: &Limits,
@@ -308,21 +342,22 @@ async fn deletes_more(
     key: &str,
 ) -> Option<String> {
     let (before, after) = limits.values.get(key)?;
-    // Only a single broker describes the defaults of all.
+    // The empty name means all brokers. Their defaults show only in the description of a broker.
     let any_broker = cluster.nodes().next()?.id.to_string();
     let resource = if limits.resource.is_empty() { &any_broker } else { &limits.resource };
     let described =
         settings::describe(cluster, limits.resource_type, resource, Scope::Synonyms).await.ok()?;
     let synonyms = &described.iter().find(|config| config.name == key)?.synonyms;
 
-    // Where the limit is not set at this level, the next lower level supplies it.
-
-    let default = synonyms
+    // Where the limit is not set at this level, it is inherited from the next more general level.
+    let inherited = synonyms
         .iter()
         .filter(|synonym| synonym.source > config_source)
         .find_map(|synonym| parse_limit(&synonym.name, synonym.value.as_ref()?));
-    let [before, after] =
-        [before, after].map(|text| text.as_ref().map_or(default, |text| parse_limit(key, text)));
+    let [before, after] = [before, after].map(|value| match value {
+        Some(text) => parse_limit(key, text),
+        None => inherited,
+    });
     if before? >= after? {
         return None;
     }
@@ -361,8 +396,10 @@ pub(super) async fn commit(
         .map(|position| (topic_partition(position), position.metadata.clone()))
         .collect_map();
     let committer = Committer::default();
-    let once = async |cluster: &mut Cluster| {
-        offsets::commit_once(cluster, group, &committer, (&offsets, &metadata), tags.clone()).await
-    };
-    cluster.retry(once).await
+    cluster
+        .retry(async |cluster| {
+            offsets::commit_once(cluster, group, &committer, (&offsets, &metadata), tags.clone())
+                .await
+        })
+        .await
 }

@@ -1,4 +1,8 @@
 //! Has all brokers erase what was deleted from a topic, and proves that they have.
+//!
+//! Brokers keep deleted records for a while, so that `vltava undo` can restore them. A purge adds an
+//! *order* of the form `TOPIC@TIME` to a cluster-wide setting, which tells them to erase what the
+//! topic has lost up to that time. It then asks them for *traces*: places that still have such records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,10 +74,13 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
         _ => None,
     });
     let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|topic| topic.obstacle.as_ref());
-    let remote = kinds
-        .find(|kind| kind.may_be_remote())
-        .map(|kind| format!("{topic} is or was {kind}, and the object store may have its records"))
-        .or_else(|| survey.brokers.values().find_map(|holdings| holdings.in_store.clone()));
+    let remote = match kinds.find(|kind| kind.may_be_remote()) {
+        Some(kind) => {
+            Some(format!("{topic} is or was {kind}, and the object store may have its records"))
+        }
+        None => survey.brokers.values().find_map(|holdings| holdings.in_store.clone()),
+    };
+
     let others = survey
         .others
         .iter()
@@ -86,48 +93,50 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
 /// Returns the reasons why the erasure is not proved, which are empty on success. If a broker could
 /// not be asked or still has traces, the order stays, and brokers obey it when they return.
 pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, ClientError> {
+    // These characters separate the parts of an order, and the orders in the setting.
     if topic.is_empty() || topic.contains(['@', ',']) {
         return Err(refusal(format!("{topic:?} is not the name of a topic")));
     }
 
     // Each replica of the existing topic must reach the highest log start offset of its partition.
-    let first = Survey::take(cluster, Some(topic)).await?;
-    let living = first.newest().topics.iter().find(|living| living.name == topic);
+    let initial = Survey::take(cluster, Some(topic)).await?;
+    let existing = initial.newest().topics.iter().find(|existing| existing.name == topic);
     let mut starts = BTreeMap::<PartitionId, Offset>::new();
-    for (id, partition, start) in first.brokers.values().flat_map(|holdings| &holdings.starts) {
+    for (id, partition, start) in initial.brokers.values().flat_map(|holdings| &holdings.starts) {
         let least = starts.entry(*partition).or_insert(0);
-        if living.is_some_and(|living| living.id == *id) {
+        if existing.is_some_and(|existing| existing.id == *id) {
             *least = (*least).max(*start);
         }
     }
 
     // The order gets the latest time that any broker knows, so that it covers all earlier losses.
-    let clocks = first.brokers.values().map(|holdings| holdings.now);
-    let note_times = first.held().map(|(_, held)| held.note.since);
-    let act_times = first.newest().acts.values().map(|act| act.time);
+    let clocks = initial.brokers.values().map(|holdings| holdings.now);
+    let note_times = initial.held().map(|(_, held)| held.note.since);
+    let act_times = initial.newest().acts.values().map(|act| act.time);
     let time = clocks.chain(note_times).chain(act_times).max().unwrap_or(0);
     let order = format!("{topic}@{time}");
     change_orders(cluster, APPEND, order.clone()).await?;
 
+    // Wait until every broker has obeyed, or the time is over.
     let mut pause = Pause::until(ERASED_WITHIN);
     loop {
         let survey = Survey::take(cluster, Some(topic)).await?;
         let unaware =
             survey.brokers.iter().filter(|(_, holdings)| !holdings.orders.contains(&order));
-        let mut left = Vec::from_iter(
+        let mut unproved = Vec::from_iter(
             unaware.map(|(id, _)| format!("broker {id} has not received the order")),
         );
-        left.extend(survey.traces().into_iter().chain(lagging(&survey, living, &starts)));
-        if !left.is_empty() && pause.again().await {
+        unproved.extend(survey.traces().into_iter().chain(lagging(&survey, existing, &starts)));
+        if !unproved.is_empty() && pause.again().await {
             continue;
         }
-        left.extend(beyond_reach(&survey, topic));
+        unproved.extend(beyond_reach(&survey, topic));
 
-        // Withdraw this order and earlier ones for the topic. But a broker that cannot be asked
-        // needs this order, whereas one that cannot obey gains nothing from it.
+        // Withdraw this order and earlier ones for the topic. But this order stays for a broker that
+        // could not be asked or still has traces. One that cannot purge at all gains nothing from it.
         let keeps_order =
-            !left.is_empty() && (!survey.gaps.is_empty() || !survey.traces().is_empty());
-        let over: Vec<_> = first
+            !unproved.is_empty() && (!survey.gaps.is_empty() || !survey.traces().is_empty());
+        let to_withdraw: Vec<_> = initial
             .newest()
             .orders
             .iter()
@@ -139,9 +148,9 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
             })
             .filter(|text| !(keeps_order && *text == order))
             .collect();
-        if !over.is_empty() {
-            change_orders(cluster, SUBTRACT, over.join(",")).await?;
+        if !to_withdraw.is_empty() {
+            change_orders(cluster, SUBTRACT, to_withdraw.join(",")).await?;
         }
-        return Ok(left);
+        return Ok(unproved);
     }
 }

@@ -1,4 +1,10 @@
 //! Brings kept records back in a new topic.
+//!
+//! When a topic or the start of its logs is deleted, each replica keeps a *copy* of the records for a
+//! while, with a note on their offsets. [`Lost`] lists these copies, the best first. Its `since` is
+//! `None` if the whole topic was deleted. A *namesake* is a topic that was created under the name of
+//! a deleted one: its records move to an *interim* topic, so that the deleted one can return. A
+//! plan's `lines` describe its steps, and its `doubts` are warnings that the user must accept.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -62,28 +68,32 @@ impl Plan {
         lost: &Lost,
         names: &Names,
     ) -> Result<(), ClientError> {
-        let old = &lost.topic.name;
+        let old_name = &lost.topic.name;
 
         // An earlier restoration counts if it has the requested name, and its topic still exists.
         let mut earlier = None;
         if let Some((key, restored, source)) = &lost.restored
             && names.records.as_ref().is_none_or(|asked| asked == restored)
         {
+            let may_create = false;
             let topics =
-                cluster.metadata(Some(std::slice::from_ref(restored)), false).await?.topics;
+                cluster.metadata(Some(std::slice::from_ref(restored)), may_create).await?.topics;
+            // The key of a restoration in the metadata ends with the id of the topic that it created.
             if topics.iter().any(|topic| key.ends_with(&topic.topic_id.to_string())) {
                 earlier = Some((restored, source));
             }
         }
 
+        // Records from the start of a log cannot return into their own topic, so they get a new one.
         let default_name =
-            if lost.since.is_some() { format!("{old}-restored") } else { old.clone() };
+            if lost.since.is_some() { format!("{old_name}-restored") } else { old_name.clone() };
         let name = earlier
             .map(|(name, _)| name)
             .or(names.records.as_ref())
             .or(lost.moves_to.as_ref())
             .cloned()
             .unwrap_or(default_name);
+        // Groups lose their offsets only with a whole topic.
         let groups =
             if lost.since.is_none() { survey.positions(lost, &name) } else { BTreeMap::new() };
         let topic_id = lost.topic.id;
@@ -97,7 +107,7 @@ impl Plan {
                 restore.ends.extend(partitions.map(|partition| {
                     (TopicPartition::new(&name, partition), source.end(partition))
                 }));
-                self.lines.push(format!("The records of {old} have returned as {name}."));
+                self.lines.push(format!("The records of {old_name} have returned as {name}."));
                 self.doubts.extend(
                     survey
                         .gaps
@@ -115,10 +125,13 @@ impl Plan {
         }
         self.topics.push(restore);
 
-        let Some(id) = earlier.and_then(|(_, source)| source.namesake) else { return Ok(()) };
+        // If the earlier run has replaced a namesake, restore that topic's records too.
+        let Some(namesake_id) = earlier.and_then(|(_, source)| source.namesake) else {
+            return Ok(());
+        };
         for entry in survey.entries() {
             if let Kind::Topic(namesake) = entry.kind
-                && namesake.topic.id == id
+                && namesake.topic.id == namesake_id
                 && !namesake.is_empty()
             {
                 let names = Names { records: names.namesake.clone(), namesake: None };
@@ -142,7 +155,8 @@ impl Plan {
         let name = &restore.name;
         let mut source = describe_source(survey, lost)?;
 
-        // `other_name` is a topic in which records end up under a name that they did not have.
+        // `other_name` is a topic in which records end up under a name that they did not have. That
+        // matters because permissions go by name.
         let mut other_name = if *name == topic.name { None } else { Some(name.clone()) };
         if since.is_none() && other_name.is_none() {
             let (exists, interim) = namesake(cluster, name, names).await?;
@@ -156,24 +170,25 @@ impl Plan {
                 }
                 other_name = Some(interim.clone());
             }
+            // Set in any case, since a namesake may appear before the request is sent.
             source.namesake_as = Some(interim);
         }
 
         let (request, warnings) = checked_request(cluster, survey, lost, name, source).await?;
         self.doubts.extend(survey.differences(lost, name).into_iter().chain(warnings));
+        // If it is unknown whether the cluster has an authorization policy, assume that it has.
         if let Some(other) = other_name
             && acls::has_policy(cluster).await.unwrap_or(true)
         {
             self.doubts.push(format!("a policy may let others read {other} than {}", topic.name));
         }
 
-        let best = copies
-            .iter()
-            .filter_map(|(partition, copies)| Some((*partition, &copies.first()?.1.note)))
-            .filter(|(_, note)| since.is_none() || note.start < note.end);
-        restore
-            .ends
-            .extend(best.map(|(partition, note)| (TopicPartition::new(name, partition), note.end)));
+        for partition in copies.keys() {
+            if let Some(end) = restored_end(lost, *partition) {
+                restore.ends.insert(TopicPartition::new(name, *partition), end);
+            }
+        }
+
         let records = counted(lost.records(), "record");
         let partitions = counted(restore.ends.len(), "partition");
         self.lines.push(match since {
@@ -197,6 +212,14 @@ impl Plan {
         restore.request = Some(request);
         Ok(())
     }
+}
+
+/// The offset at which a partition will end once its best copy is restored. Returns `None` if there
+/// is no copy, or if the partition has lost no records from the start of its log that are still kept.
+fn restored_end(lost: &Lost, partition: PartitionId) -> Option<Offset> {
+    let (_, best) = lost.copies.get(&partition)?.first()?;
+    let is_whole_topic = lost.since.is_none();
+    (is_whole_topic || best.note.start < best.note.end).then_some(best.note.end)
 }
 
 /// Returns whether a topic `name` exists, and the name to which its records would move: the one that
@@ -223,13 +246,17 @@ async fn namesake(
 fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
     let Lost { topic, since, copies, .. } = lost;
     let has_no_copy = copies.is_empty() || (since.is_some() && lost.records() == 0);
+    // A topic with an obstacle, such as tiered storage, has no copies by its nature. The controller
+    // gives the reason when it checks the request.
     if has_no_copy && topic.obstacle.is_none() {
         let summary = format!("no broker that answers has a copy of {}", topic.name);
         let gaps = survey.gaps.iter().cloned().chain(survey.unreadable());
         return Err(refusal(gaps.fold(summary, |text, gap| text + "; " + &gap)));
     }
     for (partition, partition_copies) in copies {
-        if let Some((broker, _)) = partition_copies.first().filter(|(_, best)| best.epoch.is_none())
+        // A copy gets its epoch only once it is synced to disk.
+        if let Some((broker, best)) = partition_copies.first()
+            && best.epoch.is_none()
         {
             let text =
                 format!("broker {broker} has not synced its copy of partition {partition} yet");
@@ -237,27 +264,27 @@ fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> 
         }
     }
 
+    // The new topic begins with a leader epoch above that of any restored record.
     let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
-    let end = |partition| {
-        let best =
-            copies.get(&partition).and_then(|copies| copies.first()).map(|(_, best)| &best.note);
-        best.filter(|note| since.is_none() || note.start < note.end).map_or(0, |note| note.end)
-    };
+    let epoch = epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN);
+
+    let partitions = (0..).take(topic.partitions);
+    let ends = partitions.map(|partition| restored_end(lost, partition).unwrap_or(0)).collect();
     let committed =
         survey.transactions(lost).into_iter().filter(|(_, outcome)| *outcome == Some(true));
     let mut source = Source {
         topic: topic.name.clone(),
         topic_id: topic.id,
         since: *since,
-        epoch: epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN),
-        ends: (0..).take(topic.partitions).map(end).collect(),
-        committed: committed.map(|(id, _)| id).collect(),
+        epoch,
+        ends,
+        committed: committed.map(|(producer_id, _)| producer_id).collect(),
         times_restored: Some(lost.times_restored),
         ..Source::default()
     };
 
     if encode(&source).len() > Source::BYTES_MAX - 2 * STEM_BYTES_MAX {
-        // With thousands of long partitions, there is only room to say which have records.
+        // With thousands of long partitions, there is only room to say which have records: 1 or 0.
         for end in &mut source.ends {
             *end = end.signum();
         }
@@ -277,29 +304,40 @@ async fn checked_request(
     let answering = Vec::from_iter(survey.brokers.keys().copied());
     let assignments = topics::assignments(assign(lost, &survey.registered, &answering));
     let request = |source: &Source, validate_only| {
-        let mut new = topics::new(name, -1, -1, [(UNDO_SOURCE, encode(source))]);
-        new.assignments.clone_from(&assignments);
-        CreateTopicsRequest { validate_only, ..topics::create_request(vec![new], TIMEOUT_MS) }
+        // The partition count and the replication factor are -1, because the assignments give them.
+        let mut topic = topics::new(name, -1, -1, [(UNDO_SOURCE, encode(source))]);
+        topic.assignments.clone_from(&assignments);
+        CreateTopicsRequest { validate_only, ..topics::create_request(vec![topic], TIMEOUT_MS) }
     };
 
     // The controller sends its warnings as POLICY_VIOLATION. Asking again without them shows
     // whether it has a real objection too.
-    let mut checked =
-        cluster.call(&request(&Source { asks_warnings: true, ..source.clone() }, true)).await;
+    let validate_only = true;
+    let with_warnings = Source { asks_warnings: true, ..source.clone() };
+    let mut checked = cluster.call(&request(&with_warnings, validate_only)).await;
     let mut warnings = Vec::new();
     if let Err(error) = &checked
         && error.code() == Some(ErrorCode::PolicyViolation)
     {
         warnings.extend(reason(error).lines().map(str::to_owned));
-        checked = cluster.call(&request(&source, true)).await;
+        checked = cluster.call(&request(&source, validate_only)).await;
     }
 
-    checked.map_err(|error| match error.code() {
+    checked.map_err(|error| explain_refusal(error, name, &source))?;
+
+    let validate_only = false;
+    Ok((request(&source, validate_only), warnings))
+}
+
+/// Rewords the controller's refusal to create the topic `name` from `source`.
+fn explain_refusal(error: ClientError, name: &str, source: &Source) -> ClientError {
+    match error.code() {
         Some(ErrorCode::TopicAlreadyExists) if source.namesake_as.is_none() => {
             refusal(format!("a topic {name} exists, and is not overwritten: choose another name"))
         }
         Some(ErrorCode::TopicAlreadyExists) => {
-            // Another command has been faster, and the next survey shows it. A controller of 0.2.0 always says this.
+            // Another command has been faster, and the next survey shows it, so use a retriable code.
+            // A controller of release 0.2.0 always answers so.
             let text = format!(
                 "a topic {name} exists, and the controller does not replace it: {}",
                 reason(&error)
@@ -311,51 +349,60 @@ async fn checked_request(
             reason(&error)
         )),
         _ => error,
-    })?;
-    Ok((request(&source, false), warnings))
+    }
 }
 
 /// Assigns the replicas of each partition of the new topic.
 ///
 /// The first replica is a broker with the best copy, and among equals the one that leads the fewest
 /// partitions so far. Then come the brokers that had the partition, and then the least used ones.
+///
+/// `registered` are all brokers, and `answering` those that have answered the survey.
 fn assign(
     lost: &Lost,
     registered: &[NodeId],
     answering: &[NodeId],
 ) -> Vec<(PartitionId, Vec<NodeId>)> {
-    let mut led = BTreeMap::<NodeId, usize>::new();
-    let mut used = BTreeMap::<NodeId, usize>::new();
-    let count = |counts: &BTreeMap<_, _>, id: &NodeId| counts.get(id).copied().unwrap_or(0);
+    let mut leader_counts = BTreeMap::<NodeId, usize>::new();
+    let mut replica_counts = BTreeMap::<NodeId, usize>::new();
 
     let mut assignments = Vec::new();
     for partition in (0..).take(lost.topic.partitions) {
         let copies = lost.copies.get(&partition).map_or(&[][..], Vec::as_slice);
-        // A broker that has only a note left may have been drained.
+        // Skip a broker that no longer has a replica of the existing topic, but only the note on
+        // its lost records: it may have been drained on purpose.
         let copies =
             copies.iter().filter(|(_, held)| lost.since.is_none() || !held.replicas.is_empty());
+
         let best = copies
             .clone()
-            .min_by_key(|(id, held)| (Reverse(rank(held)), count(&led, id)))
-            .map(|(id, _)| id);
-        let first = best.or_else(|| answering.iter().min_by_key(|id| count(&led, id)));
+            .min_by_key(|(id, held)| (Reverse(rank(held)), count(&leader_counts, id)));
+        let leader = match best {
+            Some((id, _)) => Some(id),
+            None => answering.iter().min_by_key(|id| count(&leader_counts, id)),
+        };
+
+        let former_replicas = copies.flat_map(|(id, held)| [id].into_iter().chain(&held.replicas));
         let mut others = registered.to_vec();
-        others.sort_by_key(|id| (!answering.contains(id), count(&used, id)));
-        let had = copies.flat_map(|(id, held)| [id].into_iter().chain(&held.replicas));
+        others.sort_by_key(|id| (!answering.contains(id), count(&replica_counts, id)));
 
         let mut replicas = Vec::new();
-        for id in first.into_iter().chain(had).chain(&others) {
+        for id in leader.into_iter().chain(former_replicas).chain(&others) {
             if replicas.len() < lost.topic.factor && !replicas.contains(id) {
                 replicas.push(*id);
-                *used.entry(*id).or_default() += 1;
+                *replica_counts.entry(*id).or_default() += 1;
             }
         }
-        if let Some(id) = first {
-            *led.entry(*id).or_default() += 1;
+        if let Some(id) = leader {
+            *leader_counts.entry(*id).or_default() += 1;
         }
         assignments.push((partition, replicas));
     }
     assignments
+}
+
+fn count(counts: &BTreeMap<NodeId, usize>, broker: &NodeId) -> usize {
+    counts.get(broker).copied().unwrap_or(0)
 }
 
 impl Restore {
@@ -366,17 +413,19 @@ impl Restore {
             // Send the offsets ahead, so that the coordinator commits them at the moment when the
             // topic returns. Errors are ignored: a Kafka coordinator refuses them, and gets them below.
             for (group, positions) in &self.groups {
-                drop(
-                    timeout(AHEAD_WITHIN, commit(cluster, group, positions, self.tags(true))).await,
-                );
+                let is_ahead = true;
+                let committing = commit(cluster, group, positions, self.tags(is_ahead));
+                drop(timeout(AHEAD_WITHIN, committing).await);
             }
             cluster.call(request).await?;
         }
 
         self.until_readable(cluster).await?;
+
         let mut refused = Vec::new();
         for (group, positions) in &self.groups {
-            if let Err(error) = commit(cluster, group, positions, self.tags(false)).await {
+            let is_ahead = false;
+            if let Err(error) = commit(cluster, group, positions, self.tags(is_ahead)).await {
                 refused.push(format!("{group}: {}", reason(&error)));
             }
         }
@@ -401,7 +450,7 @@ impl Restore {
 
     /// Waits until the end offset of each partition has reached that of its kept records.
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let times = self.ends.keys().map(|place| (place.clone(), LATEST)).collect_map();
+        let times = self.ends.keys().map(|partition| (partition.clone(), LATEST)).collect_map();
         let mut pause = Pause::until(if self.request.is_some() {
             READABLE_WITHIN
         } else {
@@ -409,17 +458,18 @@ impl Restore {
         });
         loop {
             topics::refresh(cluster, self.ends.keys()).await?;
-            let latest = list_offsets(cluster, &times, 0).await.unwrap_or_default();
-            let has_reached =
-                |place, end| matches!(latest.get(place), Some(Ok(offset)) if offset >= end);
-            let Some((place, end)) =
-                self.ends.iter().find(|(place, end)| !has_reached(*place, *end))
-            else {
+            // An error counts as not readable yet, since the partitions may still lack leaders.
+            let read_uncommitted = 0;
+            let latest = list_offsets(cluster, &times, read_uncommitted).await.unwrap_or_default();
+            let behind = self.ends.iter().find(|(partition, end)| {
+                !matches!(latest.get(*partition), Some(Ok(offset)) if offset >= *end)
+            });
+            let Some((partition, end)) = behind else {
                 return Ok(());
             };
             if !pause.again().await {
                 return Err(refusal(format!(
-                    "{place} is not readable up to offset {end} yet: `vltava why isr` may tell why. If its \
+                    "{partition} is not readable up to offset {end} yet: `vltava why isr` may tell why. If its \
                      first replica has lost the records, restore another copy under another name"
                 )));
             }

@@ -1,4 +1,5 @@
-//! The answer to a question: a state, its causes with their evidence, and the next steps.
+//! The answer of `vltava why`, which explains a symptom such as a lag: the current state, its causes
+//! with their evidence, and the next steps.
 
 use std::fmt::Write as _;
 
@@ -100,7 +101,9 @@ impl Answer {
 
     /// Formats the answer for a person: the state, each cause, and the history.
     pub fn text(&self) -> String {
-        // Only the healer's state has further lines, which are indented.
+        // `OnOneLine` keeps names that clients have chosen from breaking a line. A state may have
+        // further lines of its own, which are indented: that of the healer (the automatic
+        // replacement of lost replicas) does.
         let lines = self.state.split("\n  ").map(|line| OnOneLine(line).to_string());
         let mut text = format!("{}\n", Vec::from_iter(lines).join("\n  "));
 
@@ -132,11 +135,13 @@ impl Answer {
 
     /// The answer as JSON.
     pub fn json(&self) -> Value {
-        let cause = |cause: &Cause| json!({"cause": cause.what, "evidence": cause.evidence, "next": cause.next});
+        let causes = self.causes.iter().map(
+            |cause| json!({"cause": cause.what, "evidence": cause.evidence, "next": cause.next}),
+        );
         json!({
             "state": self.state,
             "history": self.history,
-            "causes": self.causes.iter().map(cause).collect::<Vec<_>>(),
+            "causes": causes.collect::<Vec<_>>(),
         })
     }
 }

@@ -26,11 +26,13 @@ pub async fn recall(
         let Ok(answer) = events::read(cluster, &Question { since, ..question }).await else {
             break;
         };
-        // An event that had no room for all of its topics may not concern this one.
-        let is_sure = |event: &Event| !is_of_topic || !event.topics.is_empty();
-        let is_relevant =
-            |event: &Event| event.kind == Kind::Gap || (is_sure(event) && is_wanted(event));
-        events.extend(answer.events.into_iter().filter(is_relevant));
+        for event in answer.events {
+            // An event that had no room for all of its topics may not concern this one.
+            let is_sure = !is_of_topic || !event.topics.is_empty();
+            if event.kind == Kind::Gap || (is_sure && is_wanted(&event)) {
+                events.push(event);
+            }
+        }
     }
 
     events.sort_by_key(|event| (event.time, event.run, event.number));

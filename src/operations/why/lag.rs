@@ -1,4 +1,8 @@
 //! Explains why a consumer group is behind, from the offsets that `watch` has sampled. Pure.
+//!
+//! A [`Reading`] has the samples of one partition. Its `read` and `written` are how far the committed
+//! offset and the end offset have moved during the watch. A partition is *overdue* if a record has
+//! waited for its commit for longer than `patience_ms`.
 
 use std::collections::BTreeMap;
 
@@ -58,22 +62,27 @@ pub(super) fn is_decided(facts: &Facts) -> bool {
 /// Explains the lag of a group, the partitions with the largest lag first.
 pub(super) fn explain(facts: &Facts) -> Answer {
     let mut answer = Answer::new(state(facts));
-    for (place, reading) in facts.partitions.iter().filter(|(_, reading)| reading.deleted() > 0) {
+
+    // Records that were deleted before the group got to them.
+    for (partition, reading) in facts.partitions.iter().filter(|(_, reading)| reading.deleted() > 0)
+    {
         let start = reading.start;
         let deleted = reading.deleted();
         answer = answer.because(
             Cause::new("records were deleted before the group read them")
-                .seen(format!("{place}: {deleted} are gone, from offset {} to {}", start - deleted, start - 1))
+                .seen(format!("{partition}: {deleted} are gone, from offset {} to {}", start - deleted, start - 1))
                 .next("its consumers go on as their auto.offset.reset says: with latest they skip the other records too")
                 .next("raise retention.ms or retention.bytes to keep records longer"),
         );
     }
 
+    // The cause of each lag that is not normal, with the offsets as evidence.
     let mut behind: Vec<_> =
         facts.partitions.iter().filter(|(_, reading)| reading.lag() > 0).collect();
-    behind.sort_by_key(|(place, reading)| (-reading.lag(), *place));
-    for (place, reading) in &behind {
-        let Some(cause) = find_cause(facts, place, reading) else { continue };
+    behind.sort_by_key(|(partition, reading)| (-reading.lag(), *partition));
+    for (partition, reading) in &behind {
+        let Some(cause) = find_cause(facts, partition, reading) else { continue };
+
         let last = reading.last();
         let commit = match last.committed {
             Some(offset) => {
@@ -81,24 +90,27 @@ pub(super) fn explain(facts: &Facts) -> Answer {
             }
             None => "nothing committed".to_owned(),
         };
-        let seen = format!("{place}: {commit}, end {} ({:+})", last.end, reading.written());
+        let seen = format!("{partition}: {commit}, end {} ({:+})", last.end, reading.written());
         answer = answer.because(cause.seen(seen));
-        for transaction_cause in facts.transactions.get(place).into_iter().flatten() {
+
+        for transaction_cause in facts.transactions.get(partition).into_iter().flatten() {
             answer = answer.because(transaction_cause.clone());
         }
         if last.committed.is_none() {
             answer = answer
-                .because(without_commit().seen(format!("{place}: {} to read", reading.lag())));
+                .because(without_commit().seen(format!("{partition}: {} to read", reading.lag())));
         }
     }
 
+    // Partitions whose leader has not answered. The advice names only the first of them.
     let silent =
         Vec::from_iter(facts.partitions.iter().filter(|(_, reading)| reading.samples.is_empty()));
-    for (place, _) in &silent {
+    for (partition, _) in &silent {
         let cause = Cause::new("the lag in these partitions is unknown");
-        let next = format!("vltava why leader {}", silent[0].0);
+        let (first_silent, _) = silent[0];
+        let next = format!("vltava why leader {first_silent}");
         answer = answer
-            .because(cause.seen(format!("{place}: no leader has told its offsets")).next(next));
+            .because(cause.seen(format!("{partition}: no leader has told its offsets")).next(next));
     }
 
     // There is a lag but no cause, so say why the lag is harmless.
@@ -123,8 +135,8 @@ fn without_commit() -> Cause {
 fn state(facts: &Facts) -> String {
     let group = &facts.group;
     let readings = facts.partitions.values();
-    let silent = readings.clone().filter(|reading| reading.samples.is_empty()).count();
-    let partitions = counted(facts.partitions.len() - silent, "partition");
+    let unanswered = readings.clone().filter(|reading| reading.samples.is_empty()).count();
+    let partitions = counted(facts.partitions.len() - unanswered, "partition");
     let lag: Offset = readings.clone().map(Reading::lag).sum();
     let deleted: Offset = readings.clone().map(Reading::deleted).sum();
     let behind = readings.filter(|reading| reading.lag() > 0).count();
@@ -133,7 +145,7 @@ fn state(facts: &Facts) -> String {
         0 if facts.partitions.is_empty() => {
             format!("group {group} has committed no offsets and reads no partition")
         }
-        0 if deleted == 0 && silent == 0 => {
+        0 if deleted == 0 && unanswered == 0 => {
             format!("group {group} has read everything in {partitions}")
         }
         0 => format!("group {group} has nothing to read in {partitions}"),
@@ -143,28 +155,31 @@ fn state(facts: &Facts) -> String {
     if deleted > 0 {
         state += &format!("; {deleted} unread records were deleted");
     }
-    if silent > 0 {
-        state += &format!("; its lag is unknown in {silent} more");
+    if unanswered > 0 {
+        state += &format!("; its lag is unknown in {unanswered} more");
     }
     state
 }
 
-/// Finds why the group is behind in the partition `place`. Returns `None` if the lag is normal.
-fn find_cause(facts: &Facts, place: &TopicPartition, reading: &Reading) -> Option<Cause> {
+/// Finds why the group is behind in `partition`. Returns `None` if the lag is normal.
+fn find_cause(facts: &Facts, partition: &TopicPartition, reading: &Reading) -> Option<Cause> {
     let Some(reader) = facts.reader(reading) else { return Some(unread(facts)) };
     let is_overdue = reading.is_overdue(facts.patience_ms);
     if reading.is_at_transaction() {
-        let is_held = facts.transactions.get(place).map_or(is_overdue, |causes| !causes.is_empty());
-        if !is_held {
+        // Use the findings on the transaction if it was examined, and else go by the age of the lag.
+        let is_abnormal =
+            facts.transactions.get(partition).map_or(is_overdue, |causes| !causes.is_empty());
+        if !is_abnormal {
             return None;
         }
         let cause = Cause::new("a transaction hides the newest records from read_committed");
-        return Some(cause.next(format!("vltava why lso {place}")));
+        return Some(cause.next(format!("vltava why lso {partition}")));
     }
 
     if reading.keeps_up() {
         return None;
     }
+    // The pace is the number of records read and written in the same `over_ms`, if it is known.
     let Some(Pace { read, written, over_ms }) = reading.pace() else {
         return if is_overdue { Some(overdue(facts, reader, reading)) } else { None };
     };
@@ -173,20 +188,20 @@ fn find_cause(facts: &Facts, place: &TopicPartition, reading: &Reading) -> Optio
         if !is_overdue {
             return None;
         }
-        let rest = span(reading.lag().saturating_mul(over_ms) / (read - written));
+        let time_left = span(reading.lag().saturating_mul(over_ms) / (read - written));
         return Some(
             Cause::new(format!("{reader} catches up"))
-                .seen(format!("{place}: about {rest} to go"))
+                .seen(format!("{partition}: about {time_left} to go"))
                 .next("wait"),
         );
     }
 
-    // A sample sees a commit up to a second late, so a small difference proves nothing.
+    // A sample sees a commit up to a second late, so reading up to a quarter less proves nothing.
     if !is_overdue && read >= written - written / 4 {
         return None;
     }
     let partition_count =
-        facts.partitions.keys().filter(|other| other.topic == place.topic).count();
+        facts.partitions.keys().filter(|other| other.topic == partition.topic).count();
     let advice = if partition_count > facts.members {
         "start more members: there are more partitions than members"
     } else {

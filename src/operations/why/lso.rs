@@ -1,5 +1,8 @@
 //! Explains why `read_committed` consumers do not see the newest records: which transaction holds
 //! back the last stable offset (LSO). Pure.
+//!
+//! [`Open`] is a transaction as the partition's leader sees it, and its field `known` is the same
+//! transaction as its coordinator describes it, if a coordinator was found.
 
 use super::answer::{Answer, Cause};
 use vltava_protocol::text::{quoted, span};
@@ -63,9 +66,9 @@ pub(super) fn explain(facts: &Facts) -> Answer {
         return Answer::new(format!("the last stable offset of {place} is its end, {end}"));
     }
 
-    let held = end - stable;
+    let hidden_records = end - stable;
     let answer = Answer::new(format!(
-        "the last stable offset of {place} is {stable}; read_committed hides the {held} records up to {end}"
+        "the last stable offset of {place} is {stable}; read_committed hides the {hidden_records} records up to {end}"
     ));
     if facts.has_moved {
         return Answer::new(format!(
@@ -95,8 +98,9 @@ pub(super) fn explain(facts: &Facts) -> Answer {
 
     let producer = open.producer_id;
     let start = open.start;
-    let quiet = span(now.saturating_sub(open.last_write));
-    let seen = format!("producer {producer} began at offset {start}, and last wrote {quiet} ago");
+    let idle_time = span(now.saturating_sub(open.last_write));
+    let seen =
+        format!("producer {producer} began at offset {start}, and last wrote {idle_time} ago");
     answer.because(find_cause(facts, open).seen(seen))
 }
 
@@ -118,6 +122,7 @@ fn orphan_cause(facts: &Facts, open: &Open) -> Cause {
         );
     }
 
+    // No coordinator lets a transaction live longer than the maximum time-out.
     let left_ms =
         open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS).saturating_sub(facts.now);
     if open.known.is_none() && left_ms > 0 {
@@ -147,6 +152,7 @@ fn find_cause(facts: &Facts, open: &Open) -> Cause {
         "'{id}' is in state {state} at coordinator {coordinator}{}",
         age.map(|age| format!(", for {}", span(age))).unwrap_or_default()
     );
+    // In PrepareCommit or PrepareAbort the outcome is decided, and only markers are left to write.
     if state.starts_with("Prepare") {
         return Cause::new(format!(
             "the transaction of '{id}' ends, and a partition lacks its marker"
@@ -161,9 +167,12 @@ fn find_cause(facts: &Facts, open: &Open) -> Cause {
          --transactionalId {}",
         quoted(id)
     );
+    // The coordinator aborts the transaction at its time-out. Advise ending it sooner only if the
+    // producer has stopped writing.
     match age.map(|age| timeout_ms - age) {
-        Some(left) if left > 0 => {
-            let cause = cause.next(format!("wait: it is aborted in {} at the latest", span(left)));
+        Some(left_ms) if left_ms > 0 => {
+            let cause =
+                cause.next(format!("wait: it is aborted in {} at the latest", span(left_ms)));
             let still_writes = facts.now.saturating_sub(open.last_write) < facts.usual_ms;
             if still_writes { cause } else { cause.next(terminate_step) }
         }

@@ -16,6 +16,9 @@ use vltava_protocol::wire::messages::describe_transactions::DescribeTransactions
 
 /// The time that followers get to replicate the end of a transaction.
 const REPLICATION: Duration = Duration::from_secs(2);
+/// The isolation levels of ListOffsets.
+pub(super) const READ_UNCOMMITTED: i8 = 0;
+pub(super) const READ_COMMITTED: i8 = 1;
 
 /// Explains the last stable offset of a partition. A transaction that is younger than `usual_ms` is
 /// not reported as a cause.
@@ -24,7 +27,8 @@ pub async fn lso(
     place: &TopicPartition,
     usual_ms: Millis,
 ) -> Result<Answer, ClientError> {
-    Ok(explain(&cluster.retry(async |cluster| collect(cluster, place, usual_ms).await).await?))
+    let facts = cluster.retry(async |cluster| collect(cluster, place, usual_ms).await).await?;
+    Ok(explain(&facts))
 }
 
 /// Reads the offsets of the partition, and the transaction that holds back its last stable offset.
@@ -35,8 +39,8 @@ async fn collect(
 ) -> Result<Facts, ClientError> {
     topics::refresh(cluster, [place]).await?;
     // Read the end offset last, so that it is never below the stable offset.
-    let stable = list_offset(cluster, place, LATEST, 1).await?;
-    let end = list_offset(cluster, place, LATEST, 0).await?;
+    let stable = list_offset(cluster, place, LATEST, READ_COMMITTED).await?;
+    let end = list_offset(cluster, place, LATEST, READ_UNCOMMITTED).await?;
 
     let open = if stable < end { earliest_open_transaction(cluster, place).await? } else { None };
     if stable < end && open.is_none() {
@@ -45,38 +49,43 @@ async fn collect(
 
     let is_unlisted = open.as_ref().is_some_and(|open| open.known.is_none());
     let sees_all = is_unlisted && sees_all_transactions(cluster).await?;
-    let has_moved = list_offset(cluster, place, LATEST, 1).await? > stable;
+    let has_moved = list_offset(cluster, place, LATEST, READ_COMMITTED).await? > stable;
     let now = Clock::System.now();
     Ok(Facts { place: place.clone(), stable, end, open, has_moved, sees_all, usual_ms, now })
 }
 
-/// Finds the open transaction with the lowest start offset, and what its coordinator knows of it.
+/// Finds the partition's open transaction with the lowest start offset, and what its coordinator
+/// knows of it. Returns `None` if no transaction is open, or if that one ends during the search.
 async fn earliest_open_transaction(
     cluster: &mut Cluster,
-    place: &TopicPartition,
+    partition: &TopicPartition,
 ) -> Result<Option<Open>, ClientError> {
-    let states = producers(cluster, place).await?;
+    let states = producers(cluster, partition).await?;
+    // The start offset is -1 for a producer without an open transaction.
     let with_start = states.into_iter().filter(|state| state.current_txn_start_offset >= 0);
     let Some(state) = with_start.min_by_key(|state| state.current_txn_start_offset) else {
         return Ok(None);
     };
 
     let listed = of_producers(cluster, vec![state.producer_id]).await?.remove(&state.producer_id);
-    let known = listed.map(|(coordinator, described)| Known {
-        has_partition: described
-            .topics
-            .iter()
-            .any(|topic| topic.topic == place.topic && topic.partitions.contains(&place.partition)),
-        id: described.transactional_id,
-        coordinator,
-        state: described.transaction_state,
-        since: Some(described.transaction_start_time_ms).filter(|since| *since >= 0),
-        timeout_ms: i64::from(described.transaction_timeout_ms),
+    let known = listed.map(|(coordinator, described)| {
+        let has_partition = described.topics.iter().any(|topic| {
+            topic.topic == partition.topic && topic.partitions.contains(&partition.partition)
+        });
+        let start_time = described.transaction_start_time_ms;
+        Known {
+            has_partition,
+            id: described.transactional_id,
+            coordinator,
+            state: described.transaction_state,
+            since: (start_time >= 0).then_some(start_time),
+            timeout_ms: i64::from(described.transaction_timeout_ms),
+        }
     });
 
     // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does
     // not hang.
-    if !is_among(&producers(cluster, place).await?, &state) {
+    if !is_among(&producers(cluster, partition).await?, &state) {
         return Ok(None);
     }
     Ok(Some(Open {
@@ -89,8 +98,10 @@ async fn earliest_open_transaction(
 
 /// Whether `states` still has the open transaction of `state`.
 fn is_among(states: &[ProducerState], state: &ProducerState) -> bool {
-    let id = |producer: &ProducerState| (producer.producer_id, producer.current_txn_start_offset);
-    states.iter().any(|producer| id(producer) == id(state))
+    states.iter().any(|other| {
+        other.producer_id == state.producer_id
+            && other.current_txn_start_offset == state.current_txn_start_offset
+    })
 }
 
 async fn producers(

@@ -1,4 +1,8 @@
-//! Watches the offsets of a group until its commits show whether it keeps up.
+//! Watches the offsets of a consumer group until its commits show whether it keeps up.
+//!
+//! [`Facts`] collects what the watch sees, with a [`Reading`] of samples for each partition. A *void*
+//! is a range of offsets with only transaction markers and aborted records. It looks like a lag,
+//! because many clients never commit past it.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -8,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::lag::{Facts, explain, is_decided, owner};
 use super::progress::{PATIENCE, Reading, Sample};
+use super::transactions::{READ_COMMITTED, READ_UNCOMMITTED};
 use super::{Answer, TRANSACTION_USUAL_MS, lso, recall};
 use vltava_client::admin::groups::Group;
 use vltava_client::admin::partitions::known_offsets;
@@ -33,8 +38,8 @@ fn millis(time: Duration) -> Millis {
     Millis::try_from(time.as_millis()).unwrap_or(Millis::MAX)
 }
 
-/// Watches a group, and explains its lag. The watch lasts at least for the start of `time`, and
-/// ends once a longer one would tell nothing more, at the latest at the end of `time`.
+/// Watches a consumer group, and explains its lag. `time` is the shortest and the longest duration of
+/// the watch. Between the two it ends as soon as a longer watch would tell nothing more.
 pub async fn lag(
     cluster: &mut Cluster,
     group: &Group,
@@ -44,7 +49,8 @@ pub async fn lag(
     facts.patience_ms = millis(PATIENCE.max(*time.end()));
 
     let began = Instant::now();
-    sample(cluster, &mut facts, 0).await?;
+    let first_sample_ms = 0;
+    sample(cluster, &mut facts, first_sample_ms).await?;
     find_voids(cluster, &mut facts).await;
     let mut elapsed = Duration::ZERO;
     while !facts.partitions.is_empty()
@@ -54,23 +60,26 @@ pub async fn lag(
         elapsed = began.elapsed();
         sample(cluster, &mut facts, millis(elapsed)).await?;
     }
+    // A commit has moved the group's position, perhaps to the start of another void.
     if facts.has_commits() {
         find_voids(cluster, &mut facts).await;
     }
 
     // Explain the transactions at which the group waits, the most pressing ones first.
-    let mut held =
+    let mut waiting =
         Vec::from_iter(facts.partitions.iter().filter(|(_, reading)| reading.is_at_transaction()));
-    held.sort_by_key(|(_, reading)| (!reading.is_overdue(facts.patience_ms), -reading.lag()));
-    for (place, _) in held.into_iter().take(EXPLAINED_MAX) {
-        if let Ok(answer) = lso(cluster, place, TRANSACTION_USUAL_MS).await {
-            facts.transactions.insert(place.clone(), answer.causes);
+    waiting.sort_by_key(|(_, reading)| (!reading.is_overdue(facts.patience_ms), -reading.lag()));
+    for (partition, _) in waiting.into_iter().take(EXPLAINED_MAX) {
+        // This only adds detail, so the lag is explained even if it fails.
+        if let Ok(answer) = lso(cluster, partition, TRANSACTION_USUAL_MS).await {
+            facts.transactions.insert(partition.clone(), answer.causes);
         }
     }
     Ok(explain(&facts).after(&history(cluster, &facts).await))
 }
 
-/// Starts the facts with the partitions that the group reads and their owners, but no samples.
+/// Returns the initial facts of a watch: the partitions that the consumer group reads, each with the
+/// member that owns it, but without samples.
 async fn list_partitions(cluster: &mut Cluster, group: &Group) -> Result<Facts, ClientError> {
     let mut facts = Facts {
         group: group.name.clone(),
@@ -84,17 +93,16 @@ async fn list_partitions(cluster: &mut Cluster, group: &Group) -> Result<Facts, 
     // All partitions of these topics count: a member may have ended before its first commit in one.
     for topic in topics::refresh(cluster, &used).await? {
         let name = topic.name.unwrap_or_default();
-        let places = topic
-            .partitions
-            .iter()
-            .map(|partition| TopicPartition::new(&name, partition.partition_index));
-        facts.partitions.extend(places.map(|place| (place, Reading::default())));
+        for partition in &topic.partitions {
+            let key = TopicPartition::new(&name, partition.partition_index);
+            facts.partitions.insert(key, Reading::default());
+        }
     }
 
     for member in &group.members {
-        for place in member.partitions() {
+        for partition in member.partitions() {
             let name = Some(owner(&member.client_id, &member.host));
-            if let Some(reading) = facts.partitions.get_mut(&place) {
+            if let Some(reading) = facts.partitions.get_mut(&partition) {
                 reading.owner = name;
             }
         }
@@ -108,30 +116,32 @@ async fn sample(
     facts: &mut Facts,
     at_ms: Millis,
 ) -> Result<(), ClientError> {
-    let since = Clock::System.now().saturating_sub(facts.patience_ms).max(0);
-    let places = Vec::from_iter(facts.partitions.keys().cloned());
-    let ask = async |cluster: &mut Cluster| {
-        topics::refresh(cluster, &places).await?;
+    // A record from before this time has waited too long if it is not committed yet.
+    let recent_since = Clock::System.now().saturating_sub(facts.patience_ms).max(0);
+    let partitions = Vec::from_iter(facts.partitions.keys().cloned());
+    let asking = cluster.retry(async |cluster| {
+        topics::refresh(cluster, &partitions).await?;
         Ok([
-            known_offsets(cluster, places.clone(), EARLIEST, 0).await?,
-            known_offsets(cluster, places.clone(), LATEST, 1).await?,
-            known_offsets(cluster, places.clone(), LATEST, 0).await?,
-            known_offsets(cluster, places.clone(), since, 0).await?,
+            known_offsets(cluster, partitions.clone(), EARLIEST, READ_UNCOMMITTED).await?,
+            known_offsets(cluster, partitions.clone(), LATEST, READ_COMMITTED).await?,
+            known_offsets(cluster, partitions.clone(), LATEST, READ_UNCOMMITTED).await?,
+            known_offsets(cluster, partitions.clone(), recent_since, READ_UNCOMMITTED).await?,
         ])
-    };
-    let [starts, stables, ends, recent] = cluster.retry(ask).await?;
+    });
+    let [starts, stables, ends, recent] = asking.await?;
     // The commits come last, so that records that are deleted after their commit do not seem lost.
     let commits = committed(cluster, &facts.group, None).await?;
 
-    for (place, reading) in &mut facts.partitions {
-        let offsets = [&starts, &stables, &ends].map(|by_place| by_place.get(place).copied());
+    for (partition, reading) in &mut facts.partitions {
+        let offsets =
+            [&starts, &stables, &ends].map(|by_partition| by_partition.get(partition).copied());
         let [Some(start), Some(stable), Some(end)] = offsets else { continue };
-        let committed = commits.get(place).map(|commit| commit.offset);
+        let committed = commits.get(partition).map(|commit| commit.offset);
         reading.samples.push(Sample { at_ms, committed, stable, end });
         reading.start = start;
         // A negative offset means that no record is recent enough, so that all are old.
         reading.old_until =
-            recent.get(place).map_or(0, |&offset| if offset < 0 { end } else { offset });
+            recent.get(partition).map_or(0, |&offset| if offset < 0 { end } else { offset });
     }
     Ok(())
 }
@@ -148,7 +158,9 @@ async fn find_voids(cluster: &mut Cluster, facts: &mut Facts) {
     for (place, reading) in behind {
         let from = reading.last().committed.unwrap_or(0).max(reading.start);
         reading.void = from..next_record(cluster, place, from).await.unwrap_or(from);
-        left -= usize::from(reading.void.is_empty());
+        if reading.void.is_empty() {
+            left -= 1;
+        }
         if left == 0 {
             break;
         }
@@ -163,7 +175,7 @@ async fn next_record(
     from: Offset,
 ) -> Option<Offset> {
     let wanted = cluster.target(place).read_from(from, FETCH_BYTES);
-    let request = FetchRequest { isolation_level: 1, ..fetch::request([wanted]) };
+    let request = FetchRequest { isolation_level: READ_COMMITTED, ..fetch::request([wanted]) };
     let leader = cluster.node(cluster.leader(&place.topic, place.partition)?).await.ok()?;
     let fetched = fetch::send(&*leader, &request).await.ok()?.pop()?;
     let chunk =
@@ -182,13 +194,13 @@ async fn history(cluster: &mut Cluster, facts: &Facts) -> Vec<Event> {
     let overtaken = facts.partitions.iter().filter(|(_, reading)| reading.deleted() > 0);
     let topics = BTreeSet::from_iter(overtaken.map(|(place, _)| place.topic.clone()));
     let mut questions = vec![Question { group: Some(facts.group.clone()), ..Question::default() }];
-    questions.extend(
-        topics
-            .into_iter()
-            .take(EXPLAINED_MAX)
-            .map(|topic| Question { topic: Some(topic), ..Question::default() }),
-    );
-    let is_change =
-        |event: &Event| event.group.is_empty() && matches!(event.kind, Kind::Setting | Kind::Data);
-    recall(cluster, questions, |event| event.group == facts.group || is_change(event)).await
+    for topic in topics.into_iter().take(EXPLAINED_MAX) {
+        questions.push(Question { topic: Some(topic), ..Question::default() });
+    }
+
+    recall(cluster, questions, |event| {
+        let is_change = event.group.is_empty() && matches!(event.kind, Kind::Setting | Kind::Data);
+        event.group == facts.group || is_change
+    })
+    .await
 }
